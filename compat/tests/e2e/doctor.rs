@@ -177,7 +177,7 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     let text = Operator::new(&cluster, SERVER, Some("nobody"))?.reads(
         "doctor",
         true,
-        &["?      nodes: Forbidden"],
+        &["nodes     ?", ": Forbidden: ", "also forbidden: ", " nodes;"],
     )?;
     ensure!(!text.contains(" ok "), "what was not seen is called well:\n{text}");
     let lost = Operator::new(&cluster, "https://192.0.2.250:1", Some("lost"))?;

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail};
 use kube::ResourceExt;
 use litek8s_cli::{KINDS, split_kind};
-use litek8s_controllers::inspect::objects::{controller, is_client, placed_title, title, tls_secrets, users};
+use litek8s_controllers::inspect::objects::{is_client, placed_title, title, tls_secrets, users};
 
-use crate::{Snapshot, claims, ingresses, policies, services, workloads};
+use crate::workloads::Workload;
+use crate::{Report, Snapshot, claims, ingresses, policies, services, workloads};
 
-/// For each object, those that it depends on directly.
+/// For each object, those that it names. Selectors are only evaluated along a chain, by [`selected_by`].
 #[derive(Default)]
 struct Graph(BTreeMap<String, Vec<String>>);
 
@@ -21,10 +22,10 @@ impl Graph {
         self.0.entry(object).or_default().extend(needs);
     }
 
-    fn of(cluster: &Snapshot) -> Self {
-        let (mut graph, workloads) = (Self::default(), workloads::all(cluster));
+    fn of(cluster: &Snapshot, workloads: &[Workload<'_>]) -> Self {
+        let mut graph = Self::default();
         let node = |name: &String| format!("Node {name}");
-        let controllers = ingresses::Controllers::new(cluster, &workloads);
+        let controllers = ingresses::Controllers::new(cluster, workloads);
         for ingress in cluster.ingresses.iter() {
             let serving =
                 controllers.of(ingress).into_iter().flat_map(|one| one.services.iter().chain(&one.workloads));
@@ -39,31 +40,15 @@ impl Graph {
             }
             graph.add(own, [format!("VipNetwork {}", spec.network), node(&spec.node)]);
         }
-        for service in cluster.services.iter() {
-            let backing = workloads.iter().filter(|one| one.backs(service)).map(|one| one.title.clone());
-            graph.add(
-                title(service),
-                backing.chain(services::selected(service, &cluster.pods).into_iter().map(title)),
-            );
+        for workload in workloads {
+            graph.add(workload.title.clone(), workload.pods.iter().copied().map(title));
+            if let Some(cron_job) = workloads::cron_job(cluster, workload.metadata) {
+                graph.add(title(cron_job), [workload.title.clone()]);
+            }
         }
-        for cron_job in cluster.cron_jobs.iter() {
-            let uid = cron_job.metadata.uid.as_ref();
-            let jobs = workloads.iter().filter(|one| controller(one.metadata).map(|owner| &owner.uid) == uid);
-            graph.add(title(cron_job), jobs.map(|job| job.title.clone()));
-        }
-        workloads.into_iter().for_each(|one| graph.add(one.title, one.pods.into_iter().map(title)));
         for pod in cluster.pods.iter() {
             let host = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).map(node);
-            let gateways = cluster.gateways.iter().filter(|gateway| is_client(gateway, pod)).map(title);
-            graph.add(
-                title(pod),
-                policies::of(cluster, pod)
-                    .into_iter()
-                    .map(title)
-                    .chain(gateways)
-                    .chain(claims::of(pod))
-                    .chain(host),
-            );
+            graph.add(title(pod), claims::of(pod).chain(host));
         }
         for claim in cluster.claims.iter() {
             let volume =
@@ -84,13 +69,15 @@ impl Graph {
             graph.add(title(peer), peer.status.as_ref().map(|status| node(&status.relay)));
         }
         let ends = cluster.nodes.iter().map(title).chain(cluster.bgp_peers.iter().map(title));
-        ends.chain(cluster.volumes.iter().map(title))
+        ends.chain(cluster.services.iter().map(title))
+            .chain(cluster.cron_jobs.iter().map(title))
+            .chain(cluster.volumes.iter().map(title))
             .chain(cluster.policies.iter().map(title))
             .for_each(|end| graph.add(end, None));
         graph
     }
 
-    fn find(&self, namespace: &str, target: &str) -> anyhow::Result<String> {
+    fn find(&self, cluster: &Snapshot, namespace: &str, target: &str) -> anyhow::Result<String> {
         let (word, _) = target
             .split_once('/')
             .with_context(|| format!("give KIND/NAME or a URL, such as svc/{target} or http://{target}"))?;
@@ -98,46 +85,91 @@ impl Graph {
             let known: Vec<&str> = KINDS.iter().map(|(_, short)| *short).collect();
             bail!("doctor does not follow {word:?}: give one of {}", known.join(", "));
         };
+        require(cluster, kind)?;
         let titles = [format!("{kind} {name}"), format!("{kind} {namespace}/{name}")];
         titles.into_iter().find(|title| self.0.contains_key(title)).with_context(|| {
             let (before, after) = (format!("{kind} "), format!("/{name}"));
             match self.0.keys().find_map(|title| title.strip_prefix(&before)?.strip_suffix(&after)) {
                 Some(home) => format!("there is no {kind} {namespace}/{name}; add -n {home}"),
-                None => format!(
-                    "no {kind} {name} was found; `kubectl get {} -A` shows those that you may list",
-                    kind.to_lowercase()
-                ),
+                None => {
+                    format!("no {kind} {name} was found; `kubectl get {} -A` lists all", kind.to_lowercase())
+                }
             }
         })
     }
 }
 
-/// The objects that `target`, a `KIND/NAME` or a URL, depends on, the nearest first.
-pub(crate) fn follow(cluster: &Snapshot, namespace: &str, target: &str) -> anyhow::Result<Vec<String>> {
-    let mut graph = Graph::of(cluster);
+/// An object of a kind that could not be listed must not be called missing.
+fn require(cluster: &Snapshot, kind: &str) -> anyhow::Result<()> {
+    let failure = match kind {
+        "Ingress" => cluster.ingresses.complete().err(),
+        "Service" => cluster.services.complete().err(),
+        "Deployment" => cluster.deployments.complete().err(),
+        "ReplicaSet" => cluster.replica_sets.complete().err(),
+        "StatefulSet" => cluster.stateful_sets.complete().err(),
+        "DaemonSet" => cluster.daemon_sets.complete().err(),
+        "CronJob" => cluster.cron_jobs.complete().err(),
+        "Job" => cluster.jobs.complete().err(),
+        "Pod" => cluster.pods.complete().err(),
+        "PersistentVolumeClaim" => cluster.claims.complete().err(),
+        "Node" => cluster.nodes.complete().err(),
+        "VipNetwork" => cluster.networks.complete().err(),
+        "VipGateway" => cluster.gateways.complete().err(),
+        "BgpPeer" => cluster.bgp_peers.complete().err(),
+        "MeshPeer" => cluster.mesh_peers.complete().err(),
+        _ => None,
+    };
+    failure.map_or(Ok(()), |failure| Err(litek8s_cli::failure(failure.code, failure.message)))
+}
+
+/// The workloads and pods that a Service selects, or the policies and gateways that select a pod.
+fn selected_by(cluster: &Snapshot, workloads: &[Workload<'_>], object: &str) -> Option<Vec<String>> {
+    let (kind, key) = object.split_once(' ')?;
+    let (namespace, name) = key.split_once('/')?;
+    match kind {
+        "Service" => {
+            let service = cluster.services.named(namespace, name)?;
+            let backing = workloads.iter().filter(|one| one.backs(service)).map(|one| one.title.clone());
+            Some(backing.chain(services::selected(service, &cluster.pods).into_iter().map(title)).collect())
+        }
+        "Pod" => {
+            let pod = cluster.pods.named(namespace, name)?;
+            let gateways = cluster.gateways.iter().filter(|gateway| is_client(gateway, pod)).map(title);
+            Some(policies::of(cluster, pod).into_iter().map(title).chain(gateways).collect())
+        }
+        _ => None,
+    }
+}
+
+/// Narrows a report to the objects that `target`, a `KIND/NAME` or a URL, depends on, the nearest first.
+pub(crate) fn follow(
+    mut report: Report,
+    cluster: &Snapshot,
+    namespace: &str,
+    target: &str,
+) -> anyhow::Result<Report> {
+    let workloads = workloads::all(cluster);
+    let mut graph = Graph::of(cluster, &workloads);
     let start = if target.contains("://") {
-        let (entry, backend) = url::entry(cluster, namespace, target)?;
-        if let (Some(backend), Some(needs)) = (backend, graph.0.get_mut(&entry)) {
-            let ingress = cluster.ingresses.iter().filter(|ingress| title(*ingress) == entry);
-            let backends: BTreeSet<String> = ingress.flat_map(ingresses::services).collect();
-            needs.retain(|need| *need == backend || !backends.contains(need));
+        let (entry, route) = url::entry(cluster, namespace, target)?;
+        if let (Some((ingress, backend)), Some(needs)) = (route, graph.0.get_mut(&entry)) {
+            let backends: BTreeSet<String> = ingresses::services(ingress).collect();
+            needs.retain(|need| !backends.contains(need));
+            needs.push(ingresses::service_title(ingress, backend));
+            ingresses::keep_backend(cluster, ingress, backend, &mut report);
         }
         entry
     } else {
-        graph.find(namespace, target)?
+        graph.find(cluster, namespace, target)?
     };
-    let (mut chain, mut seen, mut next) = (vec![&start], BTreeSet::from([&start]), 0_usize);
-    while let Some(&object) = chain.get(next) {
+    let (mut chain, mut seen, mut next) = (vec![start.clone()], BTreeSet::from([start]), 0_usize);
+    while let Some(object) = chain.get(next) {
+        let mut needs = selected_by(cluster, &workloads, object).unwrap_or_default();
+        needs.extend(graph.0.get(object).into_iter().flatten().cloned());
         // What does not exist is a finding of the object that names it.
-        chain.extend(
-            graph
-                .0
-                .get(object)
-                .into_iter()
-                .flatten()
-                .filter(|need| graph.0.contains_key(*need) && seen.insert(*need)),
-        );
+        chain
+            .extend(needs.into_iter().filter(|need| graph.0.contains_key(need) && seen.insert(need.clone())));
         next += 1;
     }
-    Ok(chain.into_iter().cloned().collect())
+    Ok(report.narrow(chain))
 }

@@ -94,9 +94,10 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         (false, true) => Mode::Connect,
     };
     let namespace = options.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
-    let (report, cluster) = examine(client, mode, options.agent_namespace.clone()).await;
+    let of_target = options.target.is_some().then_some(namespace.as_str());
+    let (report, cluster) = examine(client, mode, options.agent_namespace.clone(), of_target).await;
     if let (Some(target), Some(cluster)) = (&options.target, &cluster) {
-        return Ok(report.narrow(chain::follow(cluster, &namespace, target)?));
+        return chain::follow(report, cluster, &namespace, target);
     }
     let mut report = report.finish();
     if let (Some(target), Some(why)) = (&options.target, report.findings.first()) {

@@ -16,7 +16,7 @@ impl Diagnosis {
     /// Reads and checks the cluster as [`diagnose`](crate::diagnose) does.
     pub fn read(client: Client, mode: Mode) -> BoxFuture<'static, Self> {
         Box::pin(async move {
-            let (ungrouped, cluster) = examine(client, mode, None).await;
+            let (ungrouped, cluster) = examine(client, mode, None, None).await;
             Self { ungrouped, cluster }
         })
     }
@@ -43,6 +43,6 @@ impl Diagnosis {
     /// If the target names no object.
     pub fn follow(&self, namespace: &str, target: &str) -> anyhow::Result<Report> {
         let Some(cluster) = &self.cluster else { return Ok(self.report()) };
-        Ok(self.ungrouped.clone().narrow(chain::follow(cluster, namespace, target)?))
+        chain::follow(self.ungrouped.clone(), cluster, namespace, target)
     }
 }

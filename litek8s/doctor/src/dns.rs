@@ -6,7 +6,7 @@ use crate::nodes::of_condition;
 use crate::services::served;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
-const KUBE_DNS: &str = "kube-system/kube-dns";
+pub(crate) const KUBE_DNS: &str = "kube-system/kube-dns";
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Dns, "the nodes' DNS") else { return };

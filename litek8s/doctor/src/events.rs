@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ObjectMeta;
 
@@ -13,9 +14,7 @@ pub(crate) struct Warnings<'a>(BTreeMap<&'a str, Vec<&'a Event>>);
 impl<'a> Warnings<'a> {
     pub(crate) fn of(cluster: &'a Snapshot) -> Self {
         let mut events = Vec::from_iter(cluster.warnings.iter());
-        events.sort_by_key(|event| {
-            event.last_timestamp.as_ref().or(event.metadata.creation_timestamp.as_ref()).map(|time| time.0)
-        });
+        events.sort_by_key(|event| last_seen(event));
         let mut by_uid: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
         for event in events {
             if let Some(uid) = event.involved_object.uid.as_deref() {
@@ -27,11 +26,31 @@ impl<'a> Warnings<'a> {
 
     /// Reason and message of the newest warning that has one of these reasons, or a message that begins so.
     pub(crate) fn newest(&self, object: &ObjectMeta, wanted: &[&str]) -> Option<(&'a str, &'a str)> {
-        let events = self.0.get(object.uid.as_deref()?)?.iter().rev().copied();
+        self.newest_since(object, wanted, None)
+    }
+
+    /// The same, of those that were still seen at `since`.
+    pub(crate) fn newest_since(
+        &self,
+        object: &ObjectMeta,
+        wanted: &[&str],
+        since: Option<Timestamp>,
+    ) -> Option<(&'a str, &'a str)> {
+        let events = self
+            .0
+            .get(object.uid.as_deref()?)?
+            .iter()
+            .rev()
+            .copied()
+            .take_while(|event| last_seen(event) >= since);
         let mut texts =
             events.filter_map(|event| Some((event.reason.as_deref()?, event.message.as_deref()?.trim())));
         texts.find(|(reason, message)| wanted.iter().any(|one| one == reason || message.starts_with(*one)))
     }
+}
+
+fn last_seen(event: &Event) -> Option<Timestamp> {
+    event.last_timestamp.as_ref().or(event.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
 /// The fix of the first entry whose words are in `message`.

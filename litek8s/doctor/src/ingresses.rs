@@ -2,10 +2,14 @@
 
 mod controllers;
 
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::title;
 
+use crate::services::ports;
 use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 pub(crate) use controllers::Controllers;
 
@@ -15,7 +19,7 @@ fn class_name(ingress: &Ingress) -> Option<&String> {
     ingress.spec.as_ref()?.ingress_class_name.as_ref().or(ingress.annotations().get(CLASS_ANNOTATION))
 }
 
-fn backends(ingress: &Ingress) -> impl Iterator<Item = &IngressServiceBackend> {
+pub(crate) fn backends(ingress: &Ingress) -> impl Iterator<Item = &IngressServiceBackend> {
     let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
     let paths = rules.flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
     let default = ingress.spec.iter().flat_map(|spec| &spec.default_backend);
@@ -24,8 +28,21 @@ fn backends(ingress: &Ingress) -> impl Iterator<Item = &IngressServiceBackend> {
 
 /// The titles of the Services that an Ingress names.
 pub(crate) fn services(ingress: &Ingress) -> impl Iterator<Item = String> {
-    let namespace = ingress.namespace().unwrap_or_default();
-    backends(ingress).map(move |backend| format!("Service {namespace}/{}", backend.name))
+    backends(ingress).map(move |backend| service_title(ingress, backend))
+}
+
+pub(crate) fn service_title(ingress: &Ingress, backend: &IngressServiceBackend) -> String {
+    format!("Service {}/{}", ingress.namespace().unwrap_or_default(), backend.name)
+}
+
+/// The port of its Service that a backend names.
+pub(crate) fn backend_port<'a>(
+    service: &'a Service,
+    backend: &IngressServiceBackend,
+) -> Option<&'a ServicePort> {
+    let wanted = backend.port.as_ref()?;
+    ports(service)
+        .find(|port| wanted.number == Some(port.port) || (wanted.name.is_some() && wanted.name == port.name))
 }
 
 /// Runs after the checks of the Services, whose findings it refers to.
@@ -38,16 +55,42 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         report
             .findings
             .extend(controller_down(&controllers, ingress).filter(|_| cluster.pods.complete().is_ok()));
-        report.unfollowed.extend(controllers.of(ingress).is_none().then(|| unrecognized_controller(ingress)));
-        let effect = || {
-            let service = services(ingress).find(|service| failing.contains(service))?;
-            Some(finding(ingress, "BackendFails", format!("it leads to {service}")).following([service]))
-        };
-        let dangling = || backends(ingress).find_map(|backend| dangling(cluster, ingress, backend));
-        report
-            .findings
-            .extend(unserved(cluster, ingress).filter(|_| knows_classes).or_else(dangling).or_else(effect));
+        report.chain_only.extend(controllers.of(ingress).is_none().then(|| unrecognized_controller(ingress)));
+        if let Some(finding) = unserved(cluster, ingress).filter(|_| knows_classes) {
+            report.add(finding);
+            continue;
+        }
+        let mut said = BTreeSet::new();
+        let broken =
+            backends(ingress).filter_map(|backend| broken_backend(cluster, ingress, backend, &failing));
+        report.findings.extend(broken.filter(|found| said.insert(found.message.clone())));
     }
+}
+
+/// Removes the findings about an Ingress's other backends, which a request for this one does not meet.
+pub(crate) fn keep_backend(
+    cluster: &Snapshot,
+    ingress: &Ingress,
+    backend: &IngressServiceBackend,
+    report: &mut Report,
+) {
+    let (own, failing) = (title(ingress), report.failing());
+    report.findings.retain(|found| {
+        found.object != own || !["NoBackend", "NoBackendPort", "BackendFails"].contains(&&*found.reason)
+    });
+    report.findings.extend(broken_backend(cluster, ingress, backend, &failing));
+}
+
+fn broken_backend(
+    cluster: &Snapshot,
+    ingress: &Ingress,
+    backend: &IngressServiceBackend,
+    failing: &BTreeSet<String>,
+) -> Option<Finding> {
+    dangling(cluster, ingress, backend).or_else(|| {
+        let service = failing.get(&service_title(ingress, backend))?;
+        Some(finding(ingress, "BackendFails", format!("it leads to {service}")).following([service.clone()]))
+    })
 }
 
 fn check_secrets(cluster: &Snapshot, report: &mut Report) {
@@ -74,8 +117,8 @@ fn check_secrets(cluster: &Snapshot, report: &mut Report) {
     }
 }
 
-fn controller_down(controllers: &Controllers, ingress: &Ingress) -> Option<Finding> {
-    let controller = controllers.of(ingress).filter(|controller| !controller.has_ready_pod)?;
+fn controller_down(controllers: &Controllers<'_>, ingress: &Ingress) -> Option<Finding> {
+    let controller = controllers.of(ingress).filter(|controller| controller.ready_pod.is_none())?;
     let message = format!("its controller, {}, has no ready pod", controller.workloads.join(" and "));
     let found =
         finding(ingress, "ControllerNotReady", message).with_cure("scale it up, or wait for it to start");
@@ -125,15 +168,12 @@ fn dangling(cluster: &Snapshot, ingress: &Ingress, backend: &IngressServiceBacke
             finding(ingress, "NoBackend", format!("there is no Service {namespace}/{name}")).with_cure(cure),
         );
     };
-    let (wanted, ports) = (backend.port.as_ref()?, service.spec.as_ref()?.ports.as_ref()?);
-    if ports
-        .iter()
-        .any(|port| wanted.number == Some(port.port) || (wanted.name.is_some() && wanted.name == port.name))
-    {
+    let wanted = backend.port.as_ref()?;
+    if ports(service).next().is_none() || backend_port(service, backend).is_some() {
         return None;
     }
     let wanted = wanted.name.clone().or(wanted.number.map(|number| number.to_string()))?;
-    let offered = Vec::from_iter(ports.iter().map(|port| port.port.to_string())).join(" or ");
+    let offered = Vec::from_iter(ports(service).map(|port| port.port.to_string())).join(" or ");
     let cure = format!("name the Service's port, not the pod's: {offered}");
     Some(finding(ingress, "NoBackendPort", format!("Service {name} has no port {wanted}")).with_cure(cure))
 }

@@ -17,6 +17,7 @@ mod ingresses;
 mod local;
 mod network;
 mod nodes;
+mod podless_services;
 mod policies;
 mod probes;
 mod report;
@@ -55,7 +56,7 @@ pub enum Mode {
 
 /// Diagnoses the cluster. It takes a bounded time, and an API that does not answer is a finding.
 pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
-    Box::pin(async move { examine(client, mode, None).await.0.finish() })
+    Box::pin(async move { examine(client, mode, None, None).await.0.finish() })
 }
 
 /// Reads the objects and has the nodes probe. A node that has just failed looks like a closed port or a broken agent,
@@ -75,8 +76,14 @@ async fn observe(
     (Snapshot::read(client, Scope::All, agent_namespace).await, answers)
 }
 
-/// The findings before they are grouped, and the snapshot if the API answers.
-async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) -> (Report, Option<Snapshot>) {
+/// The findings before they are grouped, and the snapshot if the API answers. What may not be listed everywhere is
+/// listed in `namespace`.
+async fn examine(
+    client: Client,
+    mode: Mode,
+    agent_namespace: Option<String>,
+    namespace: Option<&str>,
+) -> (Report, Option<Snapshot>) {
     let mut report = Report::default();
     let version = match servers::version(&client).await {
         Ok(version) => version,
@@ -85,10 +92,13 @@ async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) ->
             return (report, None);
         }
     };
-    let (servers, (cluster, answers)) = tokio::join!(
+    let (servers, (mut cluster, answers)) = tokio::join!(
         servers::observe(&client, version, mode),
         observe(&client, mode, agent_namespace.as_deref())
     );
+    if let Some(namespace) = namespace {
+        cluster.relist_in(&client, namespace).await;
+    }
     servers::check(&servers, &cluster, &mut report);
     nodes::check(&cluster, &mut report);
     runtime::check(&cluster, &mut report);
@@ -97,6 +107,7 @@ async fn examine(client: Client, mode: Mode, agent_namespace: Option<String>) ->
     storage::check(&cluster, &mut report);
     network::check_mesh(&cluster, &mut report);
     services::check(&cluster, &mut report);
+    podless_services::check(&cluster, &mut report);
     policies::check(&cluster, &mut report);
     dns::check(&cluster, &mut report);
     network::check_vips(VipDiagnosis::new(&cluster), &cluster, &mut report);

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
-use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPort};
+use k8s_openapi::api::networking::v1::{
+    Ingress, IngressServiceBackend, NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPort,
+};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{service_of, title};
@@ -13,8 +15,9 @@ use litek8s_podspec::matches_labels;
 use litek8s_policy_compiler::model::{Connection, Model, Reason};
 use litek8s_policy_compiler::{Cluster, dns_addresses, pod_addresses};
 
-use crate::services::selected;
-use crate::{Area, Finding, Report, Severity, Snapshot};
+use crate::ingresses::{self, Controllers};
+use crate::services::{has_cluster_ip, ports, selected, target_port};
+use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 
 const DNS: Port = Port { protocol: Protocol::Udp, number: 53 };
 /// An address that only a rule for everybody admits.
@@ -41,6 +44,61 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let model = Model::new(&input);
     report.findings.extend(dropped_dns(cluster, &input, &model));
     report.findings.extend(cluster.services.iter().filter_map(|service| shut_out(cluster, &model, service)));
+    let (mut failing, controllers) = (report.failing(), Controllers::new(cluster, &workloads::all(cluster)));
+    for ingress in cluster.ingresses.iter() {
+        let Some(proxy) = controllers.of(ingress).and_then(|controller| controller.ready_pod) else {
+            continue;
+        };
+        let denied = ingresses::backends(ingress)
+            .filter_map(|backend| controller_denied(cluster, &model, proxy, ingress, backend));
+        report.findings.extend(denied.filter(|found| failing.insert(found.object.clone())));
+    }
+}
+
+/// The title of the policy that denies.
+fn denying(reason: &Reason) -> Option<String> {
+    if let Reason::Isolated(policies) = reason {
+        policies.first().map(|(policy, _)| format!("NetworkPolicy {policy}"))
+    } else if let Reason::Denied(rule) | Reason::FailedClosed(rule, _) = reason {
+        Some(format!("ClusterNetworkPolicy {}", rule.policy))
+    } else {
+        None
+    }
+}
+
+/// One pod of a Service, with its address.
+fn sample<'a>(cluster: &'a Snapshot, service: &Service) -> Option<(&'a Pod, IpAddr)> {
+    selected(service, &cluster.pods).into_iter().find_map(|pod| Some((pod, *pod_addresses(pod).first()?)))
+}
+
+/// A backend that `proxy`, a pod of the Ingress's controller, may not reach.
+fn controller_denied(
+    cluster: &Snapshot,
+    model: &Model<'_>,
+    proxy: &Pod,
+    ingress: &Ingress,
+    backend: &IngressServiceBackend,
+) -> Option<Finding> {
+    let service = cluster.services.named(&ingress.namespace()?, &backend.name)?;
+    let (pod, destination) = sample(cluster, service)?;
+    let port = target_port(ingresses::backend_port(service, backend)?, pod)?;
+    let source = pod_addresses(proxy).into_iter().find(|own| own.is_ipv4() == destination.is_ipv4())?;
+    // On the host's network, the source address depends on the route.
+    model.pod_at(source)?;
+    let verdict = model.judge(&Connection { source, destination, port: Some(port) });
+    let (policy, rule, peer) = match denying(&verdict.egress.reason) {
+        Some(policy) => (policy, "egress to", pod),
+        None => (denying(&verdict.ingress.reason)?, "ingress from", proxy),
+    };
+    let message = format!("{policy} keeps the ingress controller, {}, from {port} of its pods", title(proxy));
+    let cure = format!(
+        "allow {rule} the namespace with the label kubernetes.io/metadata.name={}",
+        peer.namespace()?
+    );
+    Some(
+        Finding::new(Severity::Warning, Area::Services, title(service), "ControllerNotAdmitted", message)
+            .with_cure(cure),
+    )
 }
 
 /// One finding for each policy.
@@ -65,14 +123,7 @@ fn dropped_dns(cluster: &Snapshot, input: &Cluster, model: &Model<'_>) -> Vec<Fi
             continue;
         };
         let reason = model.judge(&Connection { source, destination, port: Some(DNS) }).egress.reason;
-        let policy = if let Reason::Isolated(policies) = &reason {
-            policies.first().map(|(policy, _)| format!("NetworkPolicy {policy}"))
-        } else if let Reason::Denied(rule) = &reason {
-            Some(format!("ClusterNetworkPolicy {}", rule.policy))
-        } else {
-            None
-        };
-        if let Some(policy) = policy {
+        if let Some(policy) = denying(&reason) {
             first_pods.entry(policy).or_insert_with(|| title(pod));
         }
     }
@@ -87,21 +138,18 @@ fn dropped_dns(cluster: &Snapshot, input: &Cluster, model: &Model<'_>) -> Vec<Fi
 
 /// A Service to whose pods the policies admit nobody on any of its ports.
 fn shut_out(cluster: &Snapshot, model: &Model<'_>, service: &Service) -> Option<Finding> {
-    let pod = *selected(service, &cluster.pods).first()?;
-    let connection = Connection { source: NOBODY, destination: *pod_addresses(pod).first()?, port: None };
+    let (pod, destination) = sample(cluster, service).filter(|_| has_cluster_ip(service))?;
+    let connection = Connection { source: NOBODY, destination, port: None };
     let Reason::Isolated(isolating) = model.judge(&connection).ingress.reason else { return None };
     let policies = Vec::from_iter(isolating.iter().map(|(policy, _)| policy.to_string())).join(", ");
     let rules = Vec::from_iter(
         of(cluster, pod).into_iter().filter_map(|policy| policy.spec.as_ref()?.ingress.as_ref()).flatten(),
     );
     let mut closed = Vec::new();
-    for port in service.spec.as_ref()?.ports.as_ref()? {
-        let (Some(IntOrString::Int(number)), protocol) = (&port.target_port, port.protocol.as_deref()?)
-        else {
-            return None;
-        };
+    for port in ports(service) {
+        let (number, protocol) = (i32::from(target_port(port, pod)?.number), port.protocol.as_deref()?);
         // A ClusterNetworkPolicy may accept before these rules are asked.
-        if !cluster.cluster_policies.is_empty() || rules.iter().any(|rule| may_admit(rule, protocol, *number))
+        if !cluster.cluster_policies.is_empty() || rules.iter().any(|rule| may_admit(rule, protocol, number))
         {
             return None;
         }

@@ -22,7 +22,7 @@ const KINDS: [(ProbeKind, Area); 6] = [
 pub(crate) async fn run(cluster: &Snapshot, mut answers: Vec<Answer>, mode: Mode, report: &mut Report) {
     answers.retain(|(node, _)| cluster.states.failed(node).is_none());
     check(&answers, report);
-    target_ports::check(cluster, &answers, report);
+    target_ports::check(cluster, &answers, mode, report);
     if mode >= Mode::Connect {
         connect::run(cluster, report).await;
     }

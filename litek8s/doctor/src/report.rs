@@ -39,9 +39,9 @@ pub struct Report {
     /// In place of the areas, if one object was asked about: what it depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     chain: Vec<chain::Link>,
-    /// Links that could not be followed. Only a chain shows them, so that it does not look complete.
+    /// What is no fault of the cluster, and yet may be why one application does not answer. Only a chain shows it.
     #[serde(skip)]
-    pub(crate) unfollowed: Vec<Finding>,
+    pub(crate) chain_only: Vec<Finding>,
 }
 
 /// What was seen of one area.
@@ -99,9 +99,9 @@ impl Report {
     }
 
     /// In place of [`Self::finish`]: keeps only what concerns these objects.
-    pub(crate) fn narrow(self, objects: Vec<String>) -> Self {
+    pub(crate) fn narrow(mut self, objects: Vec<String>) -> Self {
+        self.findings.append(&mut self.chain_only);
         let mut findings = Finding::group(self.findings);
-        findings.extend(self.unfollowed);
         Self { chain: chain::narrow(objects, &mut findings), findings, ..Self::default() }
     }
 
@@ -147,7 +147,17 @@ impl fmt::Display for Report {
         {
             writeln!(formatter)?;
         }
-        self.findings.iter().try_for_each(|finding| write!(formatter, "{finding}"))
+        let (forbidden, others): (Vec<&Finding>, Vec<&Finding>) = self
+            .findings
+            .iter()
+            .partition(|one| one.severity == Severity::Unchecked && one.reason == "Forbidden");
+        others.iter().chain(forbidden.first()).try_for_each(|finding| write!(formatter, "{finding}"))?;
+        let more = Vec::from_iter(forbidden.iter().skip(1).map(|finding| finding.object.as_str())).join("; ");
+        if more.is_empty() {
+            Ok(())
+        } else {
+            writeln!(formatter, "       also forbidden: {}", printable(&more))
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! and the pod wrong. Pure.
 
 mod pods;
+mod waiting;
 
 use std::collections::BTreeMap;
 

@@ -3,19 +3,19 @@
 mod reachability;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{
-    containers, is_endpoint_ready, is_pod_ready, key, service_of, title,
-};
+use litek8s_controllers::inspect::objects::{is_endpoint_ready, is_pod_ready, key, service_of, title};
 use litek8s_controllers::inspect::{Listed, Reported};
+use litek8s_crds::policy::{Port, Protocol};
 use litek8s_crds::{client_address, names};
 use litek8s_podspec::is_terminal;
+use litek8s_policy_compiler::named_ports;
 
-use crate::workloads::{self, Workload, selects};
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The Services with a ready endpoint, as `namespace/name`.
@@ -25,6 +25,39 @@ pub(crate) fn served(slices: &Listed<EndpointSlice>) -> BTreeSet<String> {
         .filter(|slice| slice.endpoints.iter().flatten().any(is_endpoint_ready))
         .filter_map(service_of)
         .collect()
+}
+
+pub(crate) fn ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
+    service.spec.iter().flat_map(|spec| spec.ports.iter().flatten())
+}
+
+/// Where a Service's port leads on one pod.
+pub(crate) fn target_port(port: &ServicePort, pod: &Pod) -> Option<Port> {
+    let protocol = Protocol::from_name(port.protocol.as_deref().unwrap_or("TCP"))?;
+    match port.target_port.as_ref()? {
+        IntOrString::Int(number) => Some(Port { protocol, number: u16::try_from(*number).ok()? }),
+        IntOrString::String(name) => named_ports(pod)
+            .into_iter()
+            .find_map(|(own, port)| (own == *name && port.protocol == protocol).then_some(port)),
+    }
+}
+
+pub(crate) fn is_alias(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("ExternalName"))
+}
+
+/// Without one, its ports are often placeholders.
+pub(crate) fn has_cluster_ip(service: &Service) -> bool {
+    !is_alias(service) && service.spec.as_ref().is_some_and(|spec| spec.cluster_ip.as_deref() != Some("None"))
+}
+
+/// Whether it asks for an address or a port outside the cluster.
+pub(crate) fn is_external(service: &Service) -> bool {
+    [names::LABEL_INGRESS, names::LABEL_EGRESS].iter().any(|label| service.labels().contains_key(*label))
+        || service.spec.as_ref().is_some_and(|spec| {
+            matches!(spec.type_.as_deref(), Some("LoadBalancer" | "NodePort"))
+                || spec.external_ips.as_ref().is_some_and(|all| !all.is_empty())
+        })
 }
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
@@ -40,14 +73,17 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         return;
     };
     let Some(pods) = report.need(&cluster.pods, Area::Services, "the Services' pods") else { return };
-    let (served, workloads) = (served(slices), workloads::all(cluster));
-    for service in services.iter() {
-        let key = key(service);
-        report.findings.extend(
-            unreachable.remove(&key).or_else(|| backends(service, pods, &workloads, served.contains(&key))),
-        );
+    let served = served(slices);
+    for service in services.iter().filter(|service| !is_alias(service)) {
+        let (key, selected) = (key(service), selected(service, pods));
+        if let Some(finding) = unreachable.remove(&key) {
+            report.add(finding);
+        } else if !selected.is_empty() {
+            report.findings.extend(backends(service, &selected, served.contains(&key)));
+        }
     }
     report.findings.extend(services.iter().flat_map(Reported::findings));
+    report.findings.extend(services.iter().filter_map(alias_of_address));
     let preserving = services
         .iter()
         .filter(|service| client_address::is_requested(service) && service.findings().is_empty());
@@ -56,8 +92,23 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     }
 }
 
-fn finding(severity: Severity, service: &Service, reason: &str, message: impl Into<String>) -> Finding {
+pub(crate) fn finding(
+    severity: Severity,
+    service: &Service,
+    reason: &str,
+    message: impl Into<String>,
+) -> Finding {
     Finding::new(severity, Area::Services, title(service), reason, message)
+}
+
+fn alias_of_address(service: &Service) -> Option<Finding> {
+    let name = service.spec.as_ref()?.external_name.as_ref().filter(|_| is_alias(service))?;
+    let message =
+        format!("{} is an address, and a CNAME can only lead to a name", name.parse::<IpAddr>().ok()?);
+    Some(
+        finding(Severity::Warning, service, "ExternalNameIsAddress", message)
+            .with_cure("if pods look it up, use a Service without a selector, and an EndpointSlice"),
+    )
 }
 
 fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
@@ -85,34 +136,27 @@ pub(crate) fn selected<'a>(service: &Service, pods: &'a Listed<Pod>) -> Vec<&'a 
     selected
 }
 
-/// What keeps the pods that a Service selects from serving it. The endpoints of one without a selector are its owner's.
-fn backends(
-    service: &Service,
-    pods: &Listed<Pod>,
-    workloads: &[Workload<'_>],
-    served: bool,
-) -> Option<Finding> {
-    let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
-    let selected = selected(service, pods);
+/// What keeps the pods that a Service selects from serving it.
+fn backends(service: &Service, selected: &[&Pod], served: bool) -> Option<Finding> {
     let warning = |reason, message: String, cure: &str| {
         Some(finding(Severity::Warning, service, reason, message).with_cure(cure))
     };
-    if selected.is_empty() {
-        return no_pod(service, pods, workloads).filter(|_| !served);
-    }
-    let named: BTreeSet<&String> = selected
-        .iter()
-        .flat_map(|pod| containers(pod))
-        .flat_map(|container| container.ports.iter().flatten())
-        .filter_map(|port| port.name.as_ref())
-        .collect();
-    for port in spec.ports.iter().flatten() {
+    for port in ports(service) {
         if let Some(IntOrString::String(name)) = &port.target_port
-            && !named.contains(name)
+            && selected.iter().all(|pod| target_port(port, pod).is_none())
         {
-            let message =
-                format!("port {} leads to the port named {name}, which none of its pods has", port.port);
-            return warning("UnknownTargetPort", message, "correct targetPort, or name the container's port");
+            let protocol = port.protocol.as_deref().unwrap_or("TCP");
+            let message = format!(
+                "port {} leads to the {protocol} port named {name}, which none of its pods has",
+                port.port
+            );
+            let named = selected.iter().flat_map(|pod| named_ports(pod));
+            let named = BTreeSet::from_iter(named.map(|(name, port)| format!("{name} ({port})")));
+            let cure = match named.is_empty() {
+                true => "correct targetPort, or name the container's port".to_owned(),
+                false => format!("set targetPort and protocol to {}", Vec::from_iter(named).join(" or ")),
+            };
+            return warning("UnknownTargetPort", message, &cure);
         }
     }
     match selected.iter().find(|pod| is_pod_ready(pod)) {
@@ -125,23 +169,6 @@ fn backends(
             "if that lasts, see whether the pod has an address of the Service's ipFamilies",
         ),
     }
-}
-
-fn no_pod(service: &Service, pods: &Listed<Pod>, workloads: &[Workload<'_>]) -> Option<Finding> {
-    let selector = service.spec.as_ref()?.selector.as_ref().filter(|selector| !selector.is_empty())?;
-    let labels: Vec<String> = selector.iter().map(|(label, value)| format!("{label}={value}")).collect();
-    let message = format!("no pod in its namespace has the labels {}", labels.join(","));
-    let workload = workloads.iter().find(|workload| workload.backs(service));
-    let elsewhere = pods.iter().find(|pod| !is_terminal(pod) && selects(service, pod.labels()));
-    let cure = match (workload, elsewhere) {
-        (Some(idle), _) if idle.wanted == 0 => {
-            format!("{} wants no pod: scale it up, or let it fit a node", idle.title)
-        }
-        (None, Some(pod)) => format!("{} has them: create the Service in that namespace", title(pod)),
-        _ => "correct the selector, or start the pods".to_owned(),
-    };
-    let found = finding(Severity::Warning, service, "NoPodSelected", message).with_cure(cure);
-    Some(found.following(workload.map(|workload| workload.title.clone())))
 }
 
 #[cfg(test)]
@@ -180,11 +207,14 @@ mod tests {
         ]));
         let expected = [
             "WRONG Service n/ssh: PortConflict",
-            "look Service n/typo: NoPodSelected",
             "look Service n/port: UnknownTargetPort",
             "look Service n/down: NoReadyPod",
             "look Service n/family: NoEndpoints",
         ];
         assert_eq!(found(|report| check(&cluster, report)), expected);
+        assert_eq!(
+            found(|report| crate::podless_services::check(&cluster, report)),
+            ["look Service n/typo: NoPodSelected"]
+        );
     }
 }

@@ -1,12 +1,14 @@
 //! Workloads that cannot create their pods, lack ready ones, or have given up. Pure.
 
+mod failed;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Service};
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
-use litek8s_controllers::inspect::objects::{controller, is_pod_ready, title};
+use litek8s_controllers::inspect::objects::{controller, is_pod_ready, pod_state, title};
 use litek8s_podspec::is_terminal;
 
 use crate::events::{Warnings, fix_for};
@@ -33,6 +35,7 @@ pub(crate) struct Workload<'a> {
     pub(crate) wanted: usize,
     /// Those that have not finished.
     pub(crate) pods: Vec<&'a Pod>,
+    failed: Vec<&'a Pod>,
     pub(crate) template: Option<&'a PodTemplateSpec>,
     /// The message of its condition `ReplicaFailure`.
     refusal: Option<&'a str>,
@@ -50,6 +53,7 @@ impl<'a> Workload<'a> {
             metadata: object.meta(),
             wanted,
             pods: Vec::new(),
+            failed: Vec::new(),
             template,
             refusal: None,
         }
@@ -107,13 +111,14 @@ pub(crate) fn all(cluster: &Snapshot) -> Vec<Workload<'_>> {
         all.push(Workload::new(one, Some(i32::from(is_active)), None::<&PodTemplateSpec>));
     }
     let mut pods: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
-    for pod in cluster.pods.iter().filter(|pod| !is_terminal(pod)) {
+    for pod in cluster.pods.iter().filter(|pod| pod_state(pod) != "Succeeded") {
         if let Some(owner) = controller(&pod.metadata).map(|owner| owner.uid.as_str()) {
             pods.entry(deployment_of.get(owner).copied().unwrap_or(owner)).or_default().push(pod);
         }
     }
     for workload in &mut all {
-        workload.pods = pods.remove(workload.metadata.uid.as_deref().unwrap_or_default()).unwrap_or_default();
+        let own = pods.remove(workload.metadata.uid.as_deref().unwrap_or_default()).unwrap_or_default();
+        (workload.failed, workload.pods) = own.into_iter().partition(|pod| is_terminal(pod));
     }
     all
 }
@@ -130,23 +135,58 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     report.need(&cluster.jobs, Area::Runtime, "Jobs");
     report.need(&cluster.cron_jobs, Area::Runtime, "CronJobs");
     let (warnings, failing) = (Warnings::of(cluster), report.failing());
-    for workload in all(cluster) {
-        report
-            .findings
-            .extend(refused(&workload, &warnings).or_else(|| degraded(cluster, &workload, &failing)));
+    let all = all(cluster);
+    for workload in &all {
+        let found = refused(workload, &warnings)
+            .or_else(|| unknown_node(cluster, workload))
+            .or_else(|| failed::replaced_again(workload, cluster.now));
+        report.findings.extend(found.or_else(|| degraded(cluster, workload, &failing)));
+        if workload.wanted == 0 && workload.template.is_some() {
+            report.chain_only.push(idle(
+                &workload.title,
+                "it wants no pod",
+                "scale it up, or let it fit a node",
+            ));
+        }
     }
-    report.findings.extend(cluster.jobs.iter().filter_map(|job| failed_job(cluster, job)));
+    failed::check_jobs(cluster, &all, report);
+    for cron_job in cluster.cron_jobs.iter().filter(|one| one.spec.suspend == Some(true)) {
+        report.chain_only.push(idle(&title(cron_job), "it is suspended", "set suspend: false"));
+    }
+}
+
+fn idle(object: &str, message: &str, cure: &str) -> Finding {
+    Finding::new(Severity::Warning, Area::Runtime, object, "NoPodWanted", message).with_cure(cure)
 }
 
 fn refused(workload: &Workload<'_>, warnings: &Warnings<'_>) -> Option<Finding> {
+    // A pod that was created since shows that the refusal has ended.
+    let created = workload.pods.iter().filter_map(|pod| Some(pod.creation_timestamp()?.0)).max();
     let event = warnings
-        .newest(workload.metadata, &["FailedCreate"])
+        .newest_since(workload.metadata, &["FailedCreate"], created)
         .filter(|_| workload.pods.len() < workload.wanted);
     let message = workload.refusal.or(event.map(|(_, message)| message))?;
     let cure = fix_for(message, &CREATION_FIXES).unwrap_or("correct its pod template");
     Some(
         Finding::new(Severity::Warning, Area::Runtime, &workload.title, "FailedCreate", message)
             .with_cure(cure),
+    )
+}
+
+/// Its pods are deleted and made again before they are old enough for a finding of their own.
+fn unknown_node(cluster: &Snapshot, workload: &Workload<'_>) -> Option<Finding> {
+    let node = workload.template?.spec.as_ref()?.node_name.as_deref().filter(|node| !node.is_empty())?;
+    (workload.wanted > 0 && cluster.nodes.complete().is_ok() && cluster.nodes.named("", node).is_none()).then(
+        || {
+            Finding::new(
+                Severity::Warning,
+                Area::Runtime,
+                &workload.title,
+                "NotScheduled",
+                format!("there is no Node {node}"),
+            )
+            .with_cure("compare its nodeName with `kubectl get nodes`")
+        },
     )
 }
 
@@ -174,17 +214,8 @@ fn job_condition<'a>(job: &'a Job, kind: &str) -> Option<&'a str> {
     Some(found.message.as_deref().unwrap_or_default())
 }
 
-/// A CronJob keeps a failed Job, which does not matter once a later one has succeeded.
-fn failed_job(cluster: &Snapshot, job: &Job) -> Option<Finding> {
-    let (message, namespace) = (job_condition(job, "Failed")?, job.namespace()?);
-    let cron_job =
-        controller(&job.metadata).and_then(|owner| cluster.cron_jobs.named(&namespace, &owner.name));
-    let succeeded =
-        cron_job.and_then(|cron_job| Some(cron_job.status.as_ref()?.last_successful_time.as_ref()?.0));
-    if succeeded > job.creation_timestamp().map(|time| time.0) {
-        return None;
-    }
-    let cure =
-        format!("`kubectl logs -n {namespace} job/{}`; then delete the Job and run it again", job.name_any());
-    Some(Finding::new(Severity::Warning, Area::Runtime, title(job), "JobFailed", message).with_cure(cure))
+/// The CronJob that has made a Job.
+pub(crate) fn cron_job<'a>(cluster: &'a Snapshot, job: &ObjectMeta) -> Option<&'a CronJob> {
+    let owner = controller(job).filter(|owner| owner.kind == "CronJob")?;
+    cluster.cron_jobs.named(job.namespace.as_deref()?, &owner.name)
 }

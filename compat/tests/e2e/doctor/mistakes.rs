@@ -8,13 +8,17 @@ use serde_json::Value;
 use super::{GUARD, Operator, SERVER};
 
 /// What the abbreviations of the file stand for.
-const ABBREVIATIONS: [(&str, &str); 6] = [
+const ABBREVIATIONS: [(&str, &str); 7] = [
     ("$POD", "containers: [{$SERVE}]"),
     ("$SERVE", "$IMAGE, command: [httpd, -f, -p, '80']"),
     ("$IMAGE", "name: c, image: 'localhost/busybox:debian'"),
     ("$CLAIM", "volumes: [{name: v, persistentVolumeClaim: {claimName: web}}]"),
     ("$SIZE", "resources: {requests: {storage: 1Mi}}"),
     ("$SELECT", "selector: {app: web}"),
+    (
+        "$ROUTE",
+        "http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}",
+    ),
 ];
 
 /// Classes whose controllers are recognized by an argument and by labels, and a TLS Secret.
@@ -63,6 +67,7 @@ fn manifest(namespace: &str, line: &str) -> String {
     );
     let selected = format!("selector: {{matchLabels: {{app: web}}}}, {template}");
     let (kind, replicas) = kind.split_once('*').unwrap_or((kind, "1"));
+    let (kind, name) = kind.split_once('/').unwrap_or((kind, "web"));
     let (version, spec) = match kind {
         "Deployment" | "StatefulSet" | "ReplicaSet" => {
             ("apps/v1", format!("replicas: {replicas}, {selected}"))
@@ -73,7 +78,7 @@ fn manifest(namespace: &str, line: &str) -> String {
         _ => ("v1", spec),
     };
     format!(
-        "---\napiVersion: {version}\nkind: {kind}\nmetadata: {{namespace: {namespace}, name: web}}\nspec: {{{spec}}}\n"
+        "---\napiVersion: {version}\nkind: {kind}\nmetadata: {{namespace: {namespace}, name: {name}, labels: {{app: web}}}}\nspec: {{{spec}}}\n"
     )
 }
 
@@ -146,22 +151,46 @@ async fn each_everyday_mistake_is_one_finding_with_its_cause() -> Result<()> {
         true,
         &["\n\nlook   Deployment quota/web: FailedCreate"],
     )?;
-    for target in ["http://web.well.svc.cluster.local", "http://192.0.2.1:30080"] {
+    for target in ["http://web.well.svc.cluster.local:8000", "http://192.0.2.1:30080"] {
         let parts = ["ok     Service well/web\nok     Deployment well/web", "ok     Node node-1"];
-        let text = admin.reads(&format!("doctor --no-probes {target}"), true, &parts)?;
+        let text = admin.reads(&format!("doctor {target}"), true, &parts)?;
         ensure!(text.lines().all(|line| line.starts_with("ok ")), "{text}");
     }
     let served = "ok     Ingress well/web\nok     Service proxy/web\nok     Deployment proxy/web\nok     Secret well/web\n";
-    admin.reads("doctor --no-probes https://well.example", true, &[served, "ok     Pod proxy/web-"])?;
+    admin.reads("doctor https://well.example", true, &[served, "ok     Pod proxy/web-"])?;
     admin.reads("doctor --no-probes ing/web -n tls", true, &["\n\nlook   Secret tls/web: NoTLSSecret"])?;
     cluster.kubectl.ok(&["create", "clusterrolebinding", "viewer", "--clusterrole=view", "--user=viewer"])?;
     let viewer = Operator::new(&cluster, SERVER, Some("viewer"))?;
     viewer.reads("doctor --no-probes ing/web -n tls", true, &["?      Secret tls/web: SecretNotChecked"])?;
-    for unknown in ["deploy/web", "https://shop.example/cartoon"] {
+    for unknown in ["deploy/web", "https://shop.example/cartoon", "http://web.well:81"] {
         ensure!(
             admin.types(&format!("doctor --no-probes {unknown}"))? == (String::new(), false),
             "{unknown}"
         );
     }
+    chains_claim_no_more_than_was_seen(&cluster, &admin)?;
     cluster.passed()
+}
+
+fn chains_claim_no_more_than_was_seen(cluster: &Cluster, admin: &Operator<'_>) -> Result<()> {
+    for (arguments, expected) in [
+        ("--no-probes svc/web -n well", "?      Service well/web: PortNotChecked"),
+        ("svc/web -n udp", "?      Service udp/web: PortNotChecked"),
+        ("--no-probes svc/web -n zero-service", "\n\nlook   Deployment zero-service/web: NoPodWanted"),
+        ("--no-probes http://g.example", "ok     Ingress one-route/web"),
+        ("--no-probes http://h.example", "\n\nlook   Ingress one-route/web: NoBackend"),
+    ] {
+        admin.reads(&format!("doctor {arguments}"), true, &[expected])?;
+    }
+    cluster.kubectl.ok(&[
+        "create",
+        "rolebinding",
+        "dev",
+        "-n",
+        "quota",
+        "--clusterrole=view",
+        "--user=dev",
+    ])?;
+    let parts = ["\n\nlook   Deployment quota/web: FailedCreate", "also forbidden: "];
+    Operator::new(cluster, SERVER, Some("dev"))?.reads("doctor deploy/web -n quota", true, &parts).map(drop)
 }

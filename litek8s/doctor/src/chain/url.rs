@@ -2,25 +2,25 @@
 
 use std::net::IpAddr;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use http::Uri;
-use k8s_openapi::api::networking::v1::HTTPIngressPath;
-use kube::ResourceExt;
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressServiceBackend};
 use litek8s_controllers::inspect::objects::title;
 use litek8s_crds::policy::{Port, Protocol};
 
-use crate::Snapshot;
+use super::require;
+use crate::{Snapshot, services};
 
-/// The title of a Service, or those of an Ingress and of the Service of its matching rule.
-pub(super) fn entry(
-    cluster: &Snapshot,
-    namespace: &str,
-    text: &str,
-) -> anyhow::Result<(String, Option<String>)> {
+/// The title of a Service, or that of an Ingress with the backend of its matching rule.
+type Entry<'a> = (String, Option<(&'a Ingress, &'a IngressServiceBackend)>);
+
+pub(super) fn entry<'a>(cluster: &'a Snapshot, namespace: &str, text: &str) -> anyhow::Result<Entry<'a>> {
     let url: Uri = text.parse().with_context(|| format!("{text:?} is no URL"))?;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']', '.']).to_lowercase();
     let number = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
     let protocol = if url.scheme_str() == Some("udp") { Protocol::Udp } else { Protocol::Tcp };
+    require(cluster, "Service")?;
     let service = match (host.parse::<IpAddr>(), &Vec::from_iter(host.split('.'))[..]) {
         (Ok(address), _) => {
             let port = Port { protocol, number };
@@ -29,19 +29,39 @@ pub(super) fn entry(
                     "no Service was found at {address} on {port}; `kubectl get services -A` lists their addresses"
                 )
             };
-            Some(cluster.service_at(address, port).with_context(missing)?)
+            return Ok((title(cluster.service_at(address, port).with_context(missing)?), None));
         }
         (Err(_), [name]) => cluster.services.named(namespace, name),
         (Err(_), [name, namespace] | [name, namespace, "svc", ..]) => cluster.services.named(namespace, name),
         (Err(_), _) => None,
     };
-    service.map(|service| (title(service), None)).or_else(|| by_ingress(cluster, &host, url.path())).with_context(|| {
-        format!("no Ingress was found with a rule for {host}{}; `kubectl describe ingress -A` lists the rules", url.path())
+    if let Some(service) = service {
+        require_port(service, number)?;
+        return Ok((title(service), None));
+    }
+    require(cluster, "Ingress")?;
+    by_ingress(cluster, &host, url.path()).with_context(|| {
+        format!(
+            "no Ingress was found with a rule for {host}{}; `kubectl describe ingress -A` lists the rules",
+            url.path()
+        )
     })
 }
 
+/// A name without a cluster IP leads to every port.
+fn require_port(service: &Service, number: u16) -> anyhow::Result<()> {
+    let offered = Vec::from_iter(services::ports(service).map(|port| port.port.to_string()));
+    ensure!(
+        !services::has_cluster_ip(service) || offered.contains(&number.to_string()),
+        "{} has no port {number}: connect to {}",
+        title(service),
+        offered.join(" or ")
+    );
+    Ok(())
+}
+
 /// The most specific host wins, then the longest path; a default backend comes last.
-fn by_ingress(cluster: &Snapshot, host: &str, path: &str) -> Option<(String, Option<String>)> {
+fn by_ingress<'a>(cluster: &'a Snapshot, host: &str, path: &str) -> Option<Entry<'a>> {
     let wildcard = format!("*.{}", host.split_once('.').map_or("", |(_, domain)| domain));
     let mut matching = Vec::new();
     for ingress in cluster.ingresses.iter() {
@@ -59,11 +79,7 @@ fn by_ingress(cluster: &Snapshot, host: &str, path: &str) -> Option<(String, Opt
         }
     }
     let (_, ingress, backend) = matching.into_iter().max_by_key(|(rank, ..)| *rank)?;
-    let namespace = ingress.namespace()?;
-    Some((
-        title(ingress),
-        backend.service.as_ref().map(|service| format!("Service {namespace}/{}", service.name)),
-    ))
+    Some((title(ingress), backend.service.as_ref().map(|service| (ingress, service))))
 }
 
 fn matches(entry: &HTTPIngressPath, path: &str) -> bool {

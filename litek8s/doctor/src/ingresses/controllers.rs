@@ -3,50 +3,51 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{PodTemplateSpec, Service};
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Service};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{is_pod_ready, title};
 
 use super::class_name;
 use crate::Snapshot;
+use crate::services::is_external;
 use crate::workloads::Workload;
 
 const NAME: &str = "app.kubernetes.io/name";
 const IDENTITY: [&str; 3] = [NAME, "app.kubernetes.io/instance", "app.kubernetes.io/component"];
 
 /// What serves one class.
-pub(crate) struct Controller {
+pub(crate) struct Controller<'a> {
     /// The titles of its workloads; at least one.
     pub(crate) workloads: Vec<String>,
     /// Those of the Services by which clients outside reach them.
     pub(crate) services: Vec<String>,
-    pub(super) has_ready_pod: bool,
+    pub(crate) ready_pod: Option<&'a Pod>,
 }
 
 /// The controllers that were recognized, by the name of their class.
-pub(crate) struct Controllers(BTreeMap<String, Controller>);
+pub(crate) struct Controllers<'a>(BTreeMap<String, Controller<'a>>);
 
-impl Controllers {
-    pub(crate) fn new(cluster: &Snapshot, workloads: &[Workload<'_>]) -> Self {
+impl<'a> Controllers<'a> {
+    pub(crate) fn new(cluster: &Snapshot, workloads: &[Workload<'a>]) -> Self {
         let classes = cluster.ingress_classes.iter();
         Self(classes.filter_map(|class| Some((class.name_any(), find(cluster, workloads, class)?))).collect())
     }
 
-    pub(crate) fn of(&self, ingress: &Ingress) -> Option<&Controller> {
+    pub(crate) fn of(&self, ingress: &Ingress) -> Option<&Controller<'a>> {
         self.0.get(class_name(ingress)?)
     }
 }
 
-fn find(cluster: &Snapshot, workloads: &[Workload<'_>], class: &IngressClass) -> Option<Controller> {
+fn find<'a>(cluster: &Snapshot, workloads: &[Workload<'a>], class: &IngressClass) -> Option<Controller<'a>> {
     let own =
         Vec::from_iter(workloads.iter().filter(|one| one.template.is_some_and(|pod| serves(pod, class))));
     let exposes = |service: &&Service| is_external(service) && own.iter().any(|one| one.backs(service));
-    let mut pods = own.iter().flat_map(|one| &one.pods);
+    let mut pods = own.iter().flat_map(|one| &one.pods).copied();
     (!own.is_empty()).then(|| Controller {
         workloads: own.iter().map(|one| one.title.clone()).collect(),
         services: cluster.services.iter().filter(exposes).map(title).collect(),
-        has_ready_pod: pods.any(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()),
+        ready_pod: pods.find(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()),
     })
 }
 
@@ -59,11 +60,4 @@ fn serves(pod: &PodTemplateSpec, class: &IngressClass) -> bool {
         containers.flat_map(|container| container.command.iter().chain(&container.args).flatten());
     (class.labels().contains_key(NAME) && IDENTITY.into_iter().all(agrees))
         || words.any(|word| word.rsplit('=').next() == controller)
-}
-
-fn is_external(service: &Service) -> bool {
-    service.spec.as_ref().is_some_and(|spec| {
-        matches!(spec.type_.as_deref(), Some("LoadBalancer" | "NodePort"))
-            || spec.external_ips.as_ref().is_some_and(|all| !all.is_empty())
-    })
 }

@@ -2,38 +2,75 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use litek8s_controllers::inspect::objects::containers;
+use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{containers, controller, key, title};
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
+use litek8s_policy_compiler::pod_addresses;
 
 use super::Answer;
-use crate::services::selected;
-use crate::{Area, Finding, Report, Severity, Snapshot};
+use crate::services::{ports, selected};
+use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 
-pub(super) fn check(cluster: &Snapshot, answers: &[Answer], report: &mut Report) {
+pub(super) fn check(cluster: &Snapshot, answers: &[Answer], mode: Mode, report: &mut Report) {
     let probes = answers.iter().flat_map(|(_, answer)| answer.iter().flatten());
-    let mut worst: BTreeMap<(&str, u16), &Probe> = BTreeMap::new();
+    let mut by_port: BTreeMap<(&str, u16), Vec<&Probe>> = BTreeMap::new();
     for probe in probes.filter(|probe| probe.kind == ProbeKind::TargetPort) {
-        let known = worst.entry((probe.service.as_str(), probe.target.port())).or_insert(probe);
-        if known.failure.is_none() {
-            *known = probe;
-        }
+        by_port.entry((probe.service.as_str(), probe.target.port())).or_default().push(probe);
     }
-    if !worst.is_empty() {
-        let open = worst.values().filter(|probe| probe.failure.is_none()).count();
-        report.summarize(Area::Services, format!("{open} of {} target ports open", worst.len()));
+    if !by_port.is_empty() {
+        let open = by_port.values().filter(|all| all.iter().all(|probe| probe.failure.is_none())).count();
+        report.summarize(Area::Services, format!("{open} of {} target ports open", by_port.len()));
     }
-    report.findings.extend(worst.values().filter_map(|probe| finding(cluster, probe)));
+    report.findings.extend(by_port.values().filter_map(|probes| finding(cluster, probes)));
+    let probed = BTreeSet::from_iter(by_port.keys().map(|(service, _)| *service));
+    let mut explained = report.failing();
+    explained.extend(report.chain_only.iter().map(|found| found.object.clone()));
+    for service in cluster.services.iter().filter(|service| !explained.contains(&title(*service))) {
+        report.chain_only.extend(not_probed(service, probed.contains(key(service).as_str()), mode));
+    }
 }
 
-fn finding(cluster: &Snapshot, probe: &Probe) -> Option<Finding> {
-    let (failure, (namespace, name)) = (probe.failure.as_ref()?, probe.service.split_once('/')?);
+fn not_probed(service: &Service, is_probed: bool, mode: Mode) -> Option<Finding> {
+    let other =
+        ports(service).filter_map(|port| port.protocol.as_deref()).find(|protocol| *protocol != "TCP");
+    let message = match is_probed {
+        true => format!("its {} ports were not probed", other?),
+        false => "no port behind it was probed".to_owned(),
+    };
+    let cure = match mode == Mode::ReadOnly {
+        true => format!("`litek8s doctor -n {} svc/{}`", service.namespace()?, service.name_any()),
+        false => "try it from a pod".to_owned(),
+    };
+    Some(
+        Finding::new(Severity::Unchecked, Area::Services, title(service), "PortNotChecked", message)
+            .with_cure(cure),
+    )
+}
+
+/// `probes` are those of one port of one Service.
+fn finding(cluster: &Snapshot, probes: &[&Probe]) -> Option<Finding> {
+    let (probe, failure) = probes.iter().find_map(|probe| Some((*probe, probe.failure.as_ref()?)))?;
+    let (namespace, name) = probe.service.split_once('/')?;
     let pods = selected(cluster.services.named(namespace, name)?, &cluster.pods);
-    let ports = pods.into_iter().flat_map(containers).flat_map(|container| container.ports.iter().flatten());
+    let pod_of =
+        |probe: &Probe| pods.iter().copied().find(|pod| pod_addresses(pod).contains(&probe.target.ip()));
+    let owner = |pod: &Pod| controller(&pod.metadata).map(|owner| owner.uid.clone());
+    let closed = pod_of(probe);
+    let mut open = probes.iter().copied().filter(|one| one.failure.is_none()).filter_map(pod_of);
+    let unrelated = closed.and_then(|closed| open.find(|open| owner(open) != owner(closed)));
+    let ports =
+        pods.iter().copied().flat_map(containers).flat_map(|container| container.ports.iter().flatten());
     let declared: BTreeSet<String> = ports
         .map(|port| format!("{}/{}", port.container_port, port.protocol.as_deref().unwrap_or("TCP")))
         .collect();
     let cure = if *failure != ProbeFailure::Refused {
         "see whether the pod is overloaded, or a firewall in it or on its node drops the port".to_owned()
+    } else if let Some(open) = unrelated {
+        format!(
+            "pod {} answers, and has another owner: see whether the selector is too wide",
+            open.name_any()
+        )
     } else if declared.is_empty() || declared.contains(&format!("{}/TCP", probe.target.port())) {
         "set targetPort to the program's port, and let it listen on all addresses, not only on localhost"
             .to_owned()
@@ -43,7 +80,8 @@ fn finding(cluster: &Snapshot, probe: &Probe) -> Option<Finding> {
             Vec::from_iter(declared).join(" or ")
         )
     };
-    let message = format!("its ready pod at {}, tried from that pod's node: {failure}", probe.target);
+    let name = closed.map(|pod| format!(" {}", pod.name_any())).unwrap_or_default();
+    let message = format!("its ready pod{name} at {}, tried from that pod's node: {failure}", probe.target);
     let object = format!("Service {}", probe.service);
     Some(Finding::new(Severity::Warning, Area::Services, object, "TargetPortClosed", message).with_cure(cure))
 }

@@ -4,18 +4,22 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{
-    container_problem, container_statuses, controller, is_pod_ready, pod_condition, pod_state, title,
+    container_problem, container_statuses, controller, pod_condition, pod_state, title,
 };
 
+use super::waiting::not_ready;
 use crate::events::{Warnings, fix_for};
 use crate::{Area, Finding, Severity, claims};
 
 /// How long a pod may take to start, to become ready or to end before that is reported.
-const GRACE: SignedDuration = SignedDuration::from_mins(2);
-/// The same where a warning says why.
-const WARNED_GRACE: SignedDuration = SignedDuration::from_secs(10);
+pub(super) const GRACE: SignedDuration = SignedDuration::from_mins(2);
 /// By the scheduler's words. It names one obstacle for each node; that of the node that came closest is first here.
-const SCHEDULING_FIXES: [(&str, &str); 11] = [
+const SCHEDULING_FIXES: [(&str, &str); 13] = [
+    ("is being deleted", "end the pods that still use that claim, and create it again"),
+    (
+        "ReadWriteOncePod",
+        "run one replica with the strategy Recreate, or a StatefulSet with a claim for each",
+    ),
     ("persistentvolumeclaim \"", "create that claim in the pod's namespace, or correct claimName"),
     ("unbound immediate", "`kubectl describe pvc` says why its claim has no volume"),
     ("pod affinity", "start the pods that it must run beside, or correct its podAffinity"),
@@ -43,15 +47,30 @@ const SETUP_FIXES: [(&str, &str); 5] = [
     ("\" not found", "create it in the pod's namespace, or correct its name"),
 ];
 
-fn finding(pod: &Pod, reason: &str, message: impl Into<String>, cure: impl Into<String>) -> Finding {
+/// By the words of a runtime that cannot start a container.
+const START_FIXES: [(&str, &str); 5] = [
+    ("format error", "use an image for the node's architecture; a script needs its #! line"),
+    ("executable", COMMAND_FIX),
+    ("memory", "raise its resources.limits.memory; the unit is Mi, and m is a thousandth of a byte"),
+    ("ot a directory", "correct its volumeMounts: a single file needs subPath"),
+    ("mount", "correct its volumeMounts"),
+];
+const COMMAND_FIX: &str = "correct its command, which must be a program of the image";
+
+pub(super) fn finding(
+    pod: &Pod,
+    reason: &str,
+    message: impl Into<String>,
+    cure: impl Into<String>,
+) -> Finding {
     Finding::new(Severity::Warning, Area::Runtime, title(pod), reason, message).with_cure(cure)
 }
 
-fn kubectl(verb: &str, pod: &Pod, flags: &str) -> String {
+pub(super) fn kubectl(verb: &str, pod: &Pod, flags: &str) -> String {
     format!("`kubectl {verb} -n {} {}{flags}`", pod.namespace().unwrap_or_default(), pod.name_any())
 }
 
-fn setup_fix(pod: &Pod, message: &str) -> String {
+pub(super) fn setup_fix(pod: &Pod, message: &str) -> String {
     fix_for(message, &SETUP_FIXES)
         .map_or_else(|| format!("{} has its events", kubectl("describe pod", pod, "")), str::to_owned)
 }
@@ -60,7 +79,10 @@ fn setup_fix(pod: &Pod, message: &str) -> String {
 pub(super) fn problem(pod: &Pod, warnings: &Warnings<'_>, now: Timestamp) -> Option<Finding> {
     if let Some(deadline) = &pod.metadata.deletion_timestamp {
         let message = format!("it should have ended at {:.0}", deadline.0);
-        let cure = "see whether its node is ready, and who owns its finalizers";
+        let cure = match pod.finalizers() {
+            [] => "see whether its node is ready".to_owned(),
+            all => format!("start the controller that removes the finalizer {}", all.join(" and ")),
+        };
         return (now.duration_since(deadline.0) > GRACE)
             .then(|| finding(pod, "StuckTerminating", message, cure));
     }
@@ -72,18 +94,32 @@ pub(super) fn problem(pod: &Pod, warnings: &Warnings<'_>, now: Timestamp) -> Opt
         return Some(finding(pod, "Unschedulable", message, cure).following(claims::of(pod)));
     }
     let of_container =
-        |status| cannot_start(pod, status).or_else(|| keeps_ending(pod, status, warnings, now));
+        |status| cannot_start(pod, status, warnings).or_else(|| keeps_ending(pod, status, warnings, now));
     container_statuses(pod).find_map(of_container).or_else(|| not_ready(pod, warnings, now))
 }
 
-fn cannot_start(pod: &Pod, container: &ContainerStatus) -> Option<Finding> {
+fn cannot_start(pod: &Pod, container: &ContainerStatus, warnings: &Warnings<'_>) -> Option<Finding> {
     let message = container.state.as_ref()?.waiting.as_ref()?.message.as_deref().unwrap_or_default();
     let reason = container_problem(container)?;
+    if let ("ErrImagePull" | "ImagePullBackOff", Some((_, secret))) =
+        (reason, warnings.newest(&pod.metadata, &["FailedToRetrieveImagePullSecret"]))
+    {
+        let cure = "create that pull secret in the pod's namespace, and check the image's name";
+        return Some(finding(
+            pod,
+            reason,
+            format!("container {}: {message}; {secret}", container.name),
+            cure,
+        ));
+    }
     let cure = match reason {
         "CrashLoopBackOff" => return None,
         "ErrImageNeverPull" => "import the image on its node, or change imagePullPolicy".to_owned(),
         "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" => {
             "check the image's name, its pull secret, and that the node reaches the registry".to_owned()
+        }
+        "RunContainerError" | "CreateContainerError" => {
+            fix_for(message, &START_FIXES).map_or_else(|| setup_fix(pod, message), str::to_owned)
         }
         _ => setup_fix(pod, message),
     };
@@ -111,7 +147,9 @@ fn keeps_ending(
     let said = last.message.as_deref().and_then(|message| message.lines().last());
     let (evidence, cure) = match (reason, probe) {
         ("OOMKilled", _) => (None, "raise its resources.limits.memory".to_owned()),
-        ("StartError", _) => (said, "correct its command, which must be a program of the image".to_owned()),
+        ("StartError", _) => {
+            (said, said.and_then(|said| fix_for(said, &START_FIXES)).unwrap_or(COMMAND_FIX).to_owned())
+        }
         (_, Some((_, failure))) => {
             (Some(failure), "correct that probe or hook, or give the program more time".to_owned())
         }
@@ -122,37 +160,6 @@ fn keeps_ending(
     let message =
         format!("container {}: it last ended with {} ({reason}){evidence}", container.name, last.exit_code);
     Some(finding(pod, "CrashLoopBackOff", message, cure))
-}
-
-fn not_ready(pod: &Pod, warnings: &Warnings<'_>, now: Timestamp) -> Option<Finding> {
-    let since = pod_condition(pod, "Ready", "False").and_then(|ready| ready.last_transition_time.as_ref());
-    let since = since.or(pod.metadata.creation_timestamp.as_ref())?.0;
-    if is_pod_ready(pod) || now.duration_since(since) <= WARNED_GRACE {
-        return None;
-    }
-    if container_statuses(pod).any(|container| container.container_id.is_some()) {
-        if let Some((_, failure)) = warnings.newest(&pod.metadata, &["Readiness probe"]) {
-            let cure = format!(
-                "correct the readinessProbe's port and path; if they are right, {}",
-                kubectl("logs", pod, "")
-            );
-            return Some(finding(pod, "PodNotReady", failure, cure));
-        }
-    } else if let Some((reason, message)) =
-        warnings.newest(&pod.metadata, &["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"])
-    {
-        return Some(finding(pod, reason, message, setup_fix(pod, message)).following(claims::of(pod)));
-    }
-    let unbound = pod.spec.as_ref().filter(|spec| spec.node_name.is_none());
-    if let Some(name) =
-        unbound.and_then(|spec| spec.scheduler_name.as_deref()).filter(|name| *name != "default-scheduler")
-    {
-        let message = format!("the scheduler {name} has not given it a node");
-        return Some(finding(pod, "NotScheduled", message, "start that scheduler, or remove schedulerName"));
-    }
-    let message = format!("it has not been ready since {since:.0}");
-    (now.duration_since(since) > GRACE)
-        .then(|| finding(pod, "PodNotReady", message, setup_fix(pod, "")).following(claims::of(pod)))
 }
 
 /// A pod that has failed, and that no controller replaces.

@@ -1,13 +1,14 @@
 //! Finds the ports to which Services lead on this node's pods. No policy keeps a node from its own pods, so a refusal
 //! there means that nothing listens. Pure.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::ResourceExt;
 use litek8s_crds::{Probe, ProbeKind};
 
-/// One probe for each TCP port of each slice, at its first ready pod on `node`.
+/// One probe for each TCP port of each slice, at one ready pod of each workload on `node`.
 pub(super) fn targets(slices: &[EndpointSlice], node: &str) -> Vec<Probe> {
     slices.iter().filter_map(|slice| of_slice(slice, node)).flatten().collect()
 }
@@ -22,15 +23,18 @@ fn of_slice(slice: &EndpointSlice, node: &str) -> Option<Vec<Probe>> {
     if slice.labels().contains_key("service.kubernetes.io/headless") {
         return None;
     }
-    let address: IpAddr =
-        slice.endpoints.iter().flatten().find(is_own_pod)?.addresses.first()?.parse().ok()?;
+    // The names of replicas differ only after the last hyphen.
+    let mut addresses = BTreeMap::<&str, IpAddr>::new();
+    for endpoint in slice.endpoints.iter().flatten().filter(is_own_pod) {
+        let name = endpoint.target_ref.as_ref()?.name.as_deref().unwrap_or_default();
+        let workload = name.rsplit_once('-').map_or(name, |(workload, _)| workload);
+        addresses.entry(workload).or_insert(endpoint.addresses.first()?.parse().ok()?);
+    }
     let service = format!("{}/{}", slice.namespace()?, slice.labels().get("kubernetes.io/service-name")?);
     let tcp =
         slice.ports.iter().flatten().filter(|port| port.protocol.as_deref().is_none_or(|it| it == "TCP"));
     let ports = tcp.filter_map(|port| u16::try_from(port.port?).ok());
-    Some(
-        ports
-            .map(|port| Probe::new(ProbeKind::TargetPort, &service, SocketAddr::new(address, port)))
-            .collect(),
-    )
+    let targets =
+        ports.flat_map(|port| addresses.values().map(move |address| SocketAddr::new(*address, port)));
+    Some(targets.map(|target| Probe::new(ProbeKind::TargetPort, &service, target)).collect())
 }

@@ -1,0 +1,127 @@
+//! What a pod waits for that is not ready although none of its containers has failed. Pure.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use litek8s_controllers::inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition};
+
+use super::pods::{GRACE, finding, kubectl, setup_fix};
+use crate::events::Warnings;
+use crate::{Finding, claims};
+
+/// In place of [`GRACE`], where the cause is known.
+const WARNED_GRACE: SignedDuration = SignedDuration::from_secs(10);
+
+pub(super) fn not_ready(pod: &Pod, warnings: &Warnings<'_>, now: Timestamp) -> Option<Finding> {
+    let since = pod_condition(pod, "Ready", "False").and_then(|ready| ready.last_transition_time.as_ref());
+    let since = since.or(pod.metadata.creation_timestamp.as_ref())?.0;
+    if is_pod_ready(pod) || now.duration_since(since) <= WARNED_GRACE {
+        return None;
+    }
+    if let Some(found) = unscheduled(pod).or_else(|| readiness_gate(pod)) {
+        return Some(found);
+    }
+    let unready = Vec::from_iter(container_statuses(pod).filter(|container| !container.ready));
+    if !unready.is_empty() && unready.iter().all(|container| is_on_time(pod, container, now)) {
+        return None;
+    }
+    let probe = |event: &str, field: &str| {
+        let (_, failure) = warnings.newest(&pod.metadata, &[event])?;
+        let cure = format!(
+            "correct the {field}'s port, path or command; if that is right, {}",
+            kubectl("logs", pod, "")
+        );
+        Some(finding(pod, "PodNotReady", failure, cure))
+    };
+    let warned = if container_statuses(pod).any(|container| container.container_id.is_some()) {
+        probe("Readiness probe", "readinessProbe")
+    } else {
+        warnings.newest(&pod.metadata, &["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"]).map(
+            |(reason, message)| {
+                finding(pod, reason, message, setup_fix(pod, message)).following(claims::of(pod))
+            },
+        )
+    };
+    if warned.is_some() || now.duration_since(since) <= GRACE {
+        return warned;
+    }
+    probe("Startup probe", "startupProbe").or_else(|| running_init_container(pod)).or_else(|| {
+        let message = format!("it has not been ready since {since:.0}");
+        Some(finding(pod, "PodNotReady", message, setup_fix(pod, "")).following(claims::of(pod)))
+    })
+}
+
+fn unscheduled(pod: &Pod) -> Option<Finding> {
+    let spec = pod.spec.as_ref().filter(|spec| spec.node_name.is_none())?;
+    if let Some(gate) = spec.scheduling_gates.iter().flatten().next() {
+        let message = format!("it waits for the scheduling gate {}", gate.name);
+        return Some(finding(pod, "NotScheduled", message, "see the controller of that gate, or remove it"));
+    }
+    let name = spec.scheduler_name.as_deref().filter(|name| *name != "default-scheduler")?;
+    let message = format!("the scheduler {name} has not given it a node");
+    Some(finding(pod, "NotScheduled", message, "start that scheduler, or remove schedulerName"))
+}
+
+fn readiness_gate(pod: &Pod) -> Option<Finding> {
+    pod_condition(pod, "ContainersReady", "True")?;
+    let mut gates = pod.spec.as_ref()?.readiness_gates.iter().flatten();
+    let gate = gates.find(|gate| pod_condition(pod, &gate.condition_type, "True").is_none())?;
+    let message = format!("it waits for the readiness gate {}", gate.condition_type);
+    Some(finding(pod, "PodNotReady", message, "see the controller of that gate, or remove it"))
+}
+
+fn started(container: &ContainerStatus) -> Option<Timestamp> {
+    Some(container.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0)
+}
+
+/// Whether a container has finished for good, or its first probe is not due yet.
+fn is_on_time(pod: &Pod, status: &ContainerStatus, now: Timestamp) -> bool {
+    if let Some(ended) = status.state.as_ref().and_then(|state| state.terminated.as_ref()) {
+        let policy = pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
+        return ended.exit_code == 0 && matches!(policy, Some("Never" | "OnFailure"));
+    }
+    let own = containers(pod).filter(|container| container.name == status.name);
+    let probes = own.flat_map(|container| container.readiness_probe.iter().chain(&container.startup_probe));
+    let delay = probes.filter_map(|probe| probe.initial_delay_seconds).max();
+    started(status)
+        .zip(delay)
+        .is_some_and(|(since, delay)| now.duration_since(since).as_secs() < i64::from(delay))
+}
+
+fn running_init_container(pod: &Pod) -> Option<Finding> {
+    let all = pod.status.as_ref()?.init_container_statuses.as_ref()?;
+    let (name, since) =
+        all.iter().rev().filter(|one| !one.ready).find_map(|one| Some((&one.name, started(one)?)))?;
+    let message = format!("it has waited for its init container {name} since {since:.0}");
+    Some(finding(pod, "PodNotReady", message, kubectl("logs", pod, &format!(" -c {name}"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster};
+
+    #[test]
+    fn after_an_hour_a_pod_is_told_what_it_waits_for_unless_that_is_meant() {
+        let start = "2026-01-01T00:00:00Z";
+        let (runs, done) = (json!({"running": {"startedAt": start}}), json!({"terminated": {"exitCode": 0}}));
+        let mut cluster = cluster(&[]);
+        cluster.warnings = all(json!([{"metadata": {}, "involvedObject": {"uid": "probed"},
+            "reason": "Unhealthy", "message": "Startup probe failed"}]));
+        for (uid, list, state, delay, expected) in [
+            ("", "initContainerStatuses", &runs, 0, Some("it has waited for its init container c")),
+            ("probed", "containerStatuses", &runs, 0, Some("Startup probe failed")),
+            ("", "containerStatuses", &runs, 3000, Some("it has not been ready")),
+            ("", "containerStatuses", &runs, 4000, None),
+            ("", "containerStatuses", &done, 0, None),
+        ] {
+            let container = json!({"name": "c", "readinessProbe": {"initialDelaySeconds": delay}});
+            let pod = json!({"metadata": {"uid": uid, "creationTimestamp": start},
+                "spec": {"restartPolicy": "Never", "containers": [container]},
+                "status": {list: [{"name": "c", "ready": false, "state": state}]}});
+            let found = not_ready(&from_value(pod).unwrap(), &Warnings::of(&cluster), cluster.now);
+            assert_eq!(found.as_ref().and_then(|found| found.message.split(" since").next()), expected);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! What the failed pods of a workload say: why a Job gave up, or why replicas are replaced again and again. Pure.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{container_statuses, pod_state, title};
+
+use super::{Workload, cron_job, job_condition};
+use crate::events::fix_for;
+use crate::{Area, Finding, Report, Severity, Snapshot};
+
+/// How long after its creation a failed replica counts.
+const RECENT: SignedDuration = SignedDuration::from_mins(10);
+/// By the words of [`ending`].
+const FIXES: [(&str, &str); 4] = [
+    ("OOMKilled", "raise its resources.limits.memory"),
+    ("SysctlForbidden", "remove that sysctl, or allow it on the node"),
+    ("Evicted", "raise the limit or request of that resource, or let it use less"),
+    ("OutOf", "lower its resources.requests, or remove nodeName"),
+];
+
+fn ending(pod: &Pod) -> String {
+    let of_container = container_statuses(pod).find_map(|container| {
+        let ended = container.state.as_ref()?.terminated.as_ref().filter(|ended| ended.exit_code != 0)?;
+        Some(format!("container {} ended with {}", container.name, ended.exit_code))
+    });
+    let message = pod.status.as_ref().and_then(|status| status.message.clone()).or(of_container);
+    format!(
+        "pod {}: {}: {}",
+        pod.name_any(),
+        pod_state(pod),
+        message.as_deref().unwrap_or("no cause is given").trim()
+    )
+}
+
+fn created(object: &impl ResourceExt) -> Option<Timestamp> {
+    object.creation_timestamp().map(|time| time.0)
+}
+
+/// Each replacement looks well for a while. One failure is none of the workload's, nor is a node's shutdown.
+pub(super) fn replaced_again(workload: &Workload<'_>, now: Timestamp) -> Option<Finding> {
+    workload.template.filter(|_| workload.wanted > 0)?;
+    let recent = workload
+        .failed
+        .iter()
+        .filter(|pod| created(**pod).is_some_and(|time| now.duration_since(time) < RECENT));
+    let causes = Vec::from_iter(
+        recent.map(|pod| ending(pod)).filter_map(|ending| Some((fix_for(&ending, &FIXES)?, ending))),
+    );
+    let [_, .., (cure, ending)] = &causes[..] else { return None };
+    let message =
+        format!("{} of its pods have failed within {} minutes; {ending}", causes.len(), RECENT.as_mins());
+    Some(
+        Finding::new(Severity::Warning, Area::Runtime, &workload.title, "PodFailed", message)
+            .with_cure(*cure),
+    )
+}
+
+/// The failed Jobs of a CronJob are one finding, and none once a later one has succeeded.
+pub(super) fn check_jobs(cluster: &Snapshot, workloads: &[Workload<'_>], report: &mut Report) {
+    let last_pods: BTreeMap<&String, &Pod> = workloads
+        .iter()
+        .filter_map(|one| Some((&one.title, one.failed.iter().copied().max_by_key(|pod| created(*pod))?)))
+        .collect();
+    let mut failed =
+        Vec::from_iter(cluster.jobs.iter().filter_map(|job| Some((job, job_condition(job, "Failed")?))));
+    failed.sort_by_key(|(job, _)| Reverse(created(*job)));
+    let warning = |object: String, message: String| {
+        Finding::new(Severity::Warning, Area::Runtime, object, "JobFailed", message)
+    };
+    let mut newest = BTreeMap::<String, String>::new();
+    for (job, message) in failed {
+        let owner = cron_job(cluster, &job.metadata);
+        if owner.and_then(|owner| Some(owner.status.as_ref()?.last_successful_time.as_ref()?.0))
+            > created(job)
+        {
+            continue;
+        }
+        let evidence = last_pods.get(&title(job)).map(|pod| format!("; {}", ending(pod))).unwrap_or_default();
+        let logs =
+            format!("`kubectl logs -n {} job/{}`", job.namespace().unwrap_or_default(), job.name_any());
+        let cure =
+            format!("{}; then delete the Job and run it again", fix_for(&evidence, &FIXES).unwrap_or(&logs));
+        let cause = owner.map(|owner| newest.entry(title(owner)).or_insert_with(|| title(job)).clone());
+        report.add(warning(title(job), format!("{message}{evidence}")).with_cure(cure).following(cause));
+    }
+    for (owner, job) in newest {
+        report.add(warning(owner, "no later run has succeeded".to_owned()).following([job]));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster, found};
+    use crate::workloads::check;
+
+    /// The metadata of what `n/web` has made in that minute.
+    fn made_by(kind: &str, minute: u8) -> Value {
+        json!({"namespace": "n", "name": format!("web-{minute}"), "creationTimestamp": format!("2026-01-01T00:{minute}:00Z"),
+            "ownerReferences": [{"kind": kind, "name": "web", "uid": "u", "controller": true}]})
+    }
+
+    fn web() -> Value {
+        json!([{"metadata": {"namespace": "n", "name": "web", "uid": "u"}, "spec": {"replicas": 2, "template": {}}}])
+    }
+
+    #[test]
+    fn only_repeated_recent_evictions_count() {
+        let mut cluster = cluster(&[]);
+        cluster.replica_sets = all(web());
+        for (reason, minutes, count) in
+            [("Evicted", [55, 58], 1), ("Evicted", [10, 58], 0), ("Terminated", [55, 58], 0)]
+        {
+            let status = json!({"phase": "Failed", "reason": reason});
+            let pod = |minute| json!({"metadata": made_by("ReplicaSet", minute), "status": status});
+            cluster.pods = all(json!(minutes.map(pod)));
+            assert_eq!(
+                found(|report| check(&cluster, report)),
+                vec!["look ReplicaSet n/web: PodFailed"; count]
+            );
+        }
+    }
+
+    #[test]
+    fn a_refusal_has_ended_when_a_later_pod_exists() {
+        let mut cluster = cluster(&[]);
+        cluster.stateful_sets = all(web());
+        cluster.warnings = all(json!([{"metadata": {}, "involvedObject": {"uid": "u"},
+            "reason": "FailedCreate", "message": "m", "lastTimestamp": "2026-01-01T00:30:00Z"}]));
+        for (minute, count) in [(30, 1), (31, 0)] {
+            cluster.pods = all(json!([{"metadata": made_by("StatefulSet", minute)}]));
+            assert_eq!(found(|report| check(&cluster, report)).len(), count);
+        }
+    }
+
+    #[test]
+    fn the_failed_jobs_of_a_cron_job_are_one_finding_about_the_newest() {
+        let (mut cluster, mut report) = (cluster(&[]), Report::default());
+        let status = json!({"conditions": [{"type": "Failed", "status": "True"}]});
+        let job = |minute| json!({"metadata": made_by("CronJob", minute), "status": status});
+        (cluster.cron_jobs, cluster.jobs) = (all(web()), all(json!([job(10), job(20)])));
+        check(&cluster, &mut report);
+        let [found] = &Finding::group(report.findings)[..] else { panic!("not one finding") };
+        let objects = Vec::from_iter([found].into_iter().chain(&found.effects).map(|one| &*one.object));
+        assert_eq!(objects, ["Job n/web-20", "Job n/web-10", "CronJob n/web"]);
+    }
+}
