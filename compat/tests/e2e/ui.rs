@@ -30,6 +30,7 @@ const MARKUP: &str = "</pre><b id=injected>bold</b>&amp;";
 struct Page {
     process: Background,
     url: String,
+    log: tempfile::NamedTempFile,
 }
 
 impl Page {
@@ -37,12 +38,13 @@ impl Page {
         let output = tempfile::NamedTempFile::new()?;
         let mut command = Command::new(cluster.program());
         command.args(["ui", "--no-open", "--context", context]).env("KUBECONFIG", kubeconfig);
-        command.stdout(File::create(output.path())?);
+        let log = tempfile::NamedTempFile::new()?;
+        command.stdout(File::create(output.path())?).stderr(File::create(log.path())?);
         let process = Background::start(command)?;
         let url = within(HANG_GUARD, "the page's address", || {
             Ok(std::fs::read_to_string(output.path())?.strip_suffix('\n').context("no line yet")?.to_owned())
         })?;
-        Ok(Self { process, url })
+        Ok(Self { process, url, log })
     }
 
     /// The host with its port, and the secret.
@@ -159,6 +161,8 @@ fn what_a_user_may_not_read_is_said(browser: &mut Chromium, viewer: &Page) -> Re
     browser.sees(".banner", "You may not list PersistentVolumeClaim")?;
     browser.click("nav a", "Workloads")?;
     browser.click("a.name", "default/shout")?;
+    let log = std::fs::read_to_string(viewer.log.path())?;
+    ensure!(!log.contains("WARN"), "{log}");
     browser.sees("aside .banner", "You may not read this")
 }
 

@@ -54,7 +54,6 @@ function panel({ kind, namespace, name }) {
       block("Chain", h("ol.events.chain", {}, chain.slice(0, MAX_ROWS).map(link))),
       chain.length > MAX_ROWS && empty(`${chain.length - MAX_ROWS} more.`),
     ]),
-    h("p.block.muted", {}, "No port was probed. For that, run ", h("code", {}, `litek8s doctor -n ${namespace} ${target}`)),
   );
 }
 

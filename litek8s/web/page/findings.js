@@ -29,7 +29,8 @@ export function findingList(findings, maxEffects = 2) {
       "li",
       {},
       h("div.line", {}, pill(SEVERITY_TONES[severity], severity), h("strong", {}, object), h("span.muted", {}, reason)),
-      h("p", {}, withCode(message)),
+      // It may quote a pod, whose words must not look like a command that we suggest.
+      h("p", {}, message),
       effects.slice(0, maxEffects).map((one) => h("p.effect", {}, h("strong", {}, one.object), `: ${one.message}`)),
       maxEffects > 0 && effects.length > maxEffects && h("p.effect", {}, `and ${effects.length - maxEffects} more`),
       cure && h("p.cure", {}, withCode(cure)),

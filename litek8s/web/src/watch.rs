@@ -15,6 +15,8 @@ use litek8s_crds::VipAddress;
 use litek8s_crds::policy::ClusterNetworkPolicy;
 use litek8s_daemon::backoff::Retry;
 use tokio::task::JoinSet;
+use tracing::instrument::WithSubscriber;
+use tracing::subscriber::NoSubscriber;
 
 use crate::objects::{Access, Objects, Shared, Store, Update, key};
 use crate::reply::Failure;
@@ -120,7 +122,9 @@ impl Watch {
     async fn follow(&self, api: Api<DynamicObject>, access: Access) -> Ending {
         let mut events = watcher::watcher(api, watcher::Config::default().timeout(WATCH_SECONDS)).boxed();
         let mut list = Vec::new();
-        while let Some(event) = events.next().await {
+        // The watcher logs every refusal as a warning. The page shows it once.
+        let silent = tracing::Dispatch::new(NoSubscriber::default());
+        while let Some(event) = events.next().with_subscriber(silent.clone()).await {
             match event {
                 Ok(watcher::Event::Init) => list.clear(),
                 Ok(watcher::Event::InitApply(object)) => list.push(object),
