@@ -17,6 +17,7 @@ pub mod extended;
 pub mod names;
 pub mod policy;
 pub mod service_annotations;
+pub mod source_ranges;
 
 pub mod client_address;
 

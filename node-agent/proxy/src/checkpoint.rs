@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Resource;
 use litek8s_crds::client_address::ANNOTATION_PRESERVE;
+use litek8s_crds::source_ranges::{ANNOTATION_SOURCE_RANGES, source_ranges};
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde::{Deserialize, Serialize, Serializer};
@@ -53,9 +54,11 @@ impl Saved {
 
     /// What keeps clients out. A change of it is saved at once, so that a power cut does not let them in again.
     pub(crate) fn source_ranges(&self) -> Vec<(Option<String>, Vec<String>)> {
-        let specs = self.services.iter().filter_map(|service| service.spec.as_ref());
-        let restricted = specs.filter_map(|spec| Some((spec, spec.load_balancer_source_ranges.clone()?)));
-        restricted.map(|(spec, ranges)| (spec.cluster_ip.clone(), ranges)).collect()
+        let restricted = self.services.iter().filter_map(|service| {
+            let ranges = source_ranges(service)?.into_iter().map(str::to_owned).collect();
+            Some((service.spec.as_ref()?.cluster_ip.clone(), ranges))
+        });
+        restricted.collect()
     }
 }
 
@@ -69,7 +72,8 @@ fn trimmed<K: Resource + Clone + Serialize, S: Serializer>(
         let metadata = object.meta_mut();
         metadata.owner_references = None;
         if let Some(annotations) = &mut metadata.annotations {
-            annotations.retain(|key, _| key == ANNOTATION_CUT_OFF_ENDPOINTS || key == ANNOTATION_PRESERVE);
+            let read = [ANNOTATION_CUT_OFF_ENDPOINTS, ANNOTATION_PRESERVE, ANNOTATION_SOURCE_RANGES];
+            annotations.retain(|key, _| read.contains(&key.as_str()));
         }
         object
     }))
@@ -85,6 +89,15 @@ mod tests {
         let saved = Saved::load(&Checkpoint::new(Path::new(directory), FILE), "node-1").unwrap().unwrap();
         assert!(saved.services.iter().any(|service| service.metadata.name.as_deref() == Some("kubernetes")));
         assert!(!saved.slices.is_empty() && saved.nodes.contains_key("node-1"));
+    }
+
+    #[test]
+    fn source_ranges_in_the_annotation_are_saved() {
+        let metadata = serde_json::json!({"annotations": {ANNOTATION_SOURCE_RANGES: "192.0.2.0/24"}});
+        let service = serde_json::from_value(serde_json::json!({"metadata": metadata, "spec": {}})).unwrap();
+        let saved = Saved { services: vec![Arc::new(service)], ..Saved::default() };
+        let read: Saved = serde_json::from_value(serde_json::to_value(saved).unwrap()).unwrap();
+        assert_eq!(read.source_ranges(), [(None, vec!["192.0.2.0/24".to_owned()])]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
+use litek8s_crds::source_ranges::source_ranges;
 use litek8s_crds::{client_address, names};
 use litek8s_nft::Family;
 
@@ -244,8 +245,8 @@ impl<'a> Compiler<'a> {
 
     /// `loadBalancerSourceRanges`. A list without a range of this family admits nobody.
     fn sources(&self, family: Family) -> Option<Arc<[IpNet]>> {
-        let ranges = self.spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty())?;
-        let ranges = ranges.iter().filter_map(|range| range.trim().parse::<IpNet>().ok());
+        let ranges = source_ranges(self.service)?;
+        let ranges = ranges.iter().filter_map(|range| range.parse::<IpNet>().ok());
         let ranges: Vec<IpNet> = ranges.filter(|range| Family::of(range.addr()) == family).collect();
         let everybody = ranges.iter().any(|range| range.prefix_len() == 0);
         (!everybody).then(|| ranges.iter().map(IpNet::trunc).collect())

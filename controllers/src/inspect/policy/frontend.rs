@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Service, ServicePort, ServiceSpec};
 use kube::ResourceExt;
 use litek8s_crds::client_address::{self, ANNOTATION_PRESERVE, TunnelReport};
 use litek8s_crds::policy::{Port, Protocol};
+use litek8s_crds::source_ranges::source_ranges;
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::node_addresses;
 
@@ -195,11 +196,10 @@ impl<'a> Frontend<'a> {
             (kind, Party::Outside) => matches!(kind, Kind::LoadBalancer | Kind::Name),
             (kind, _) => kind == Kind::LoadBalancer,
         };
-        let ranges =
-            self.spec.load_balancer_source_ranges.as_ref().filter(|ranges| applies && !ranges.is_empty())?;
+        let ranges = source_ranges(self.service).filter(|_| applies)?;
         let admits = ranges
             .iter()
-            .filter_map(|range| range.trim().parse::<ipnet::IpNet>().ok())
+            .filter_map(|range| range.parse::<ipnet::IpNet>().ok())
             .any(|range| range.contains(&source));
         (!admits).then(|| format!("{source} is not in the Service's loadBalancerSourceRanges"))
     }

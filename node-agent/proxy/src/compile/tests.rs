@@ -66,6 +66,24 @@ fn hints_count_only_if_every_ready_endpoint_has_one_and_one_is_for_this_node() {
 }
 
 #[test]
+fn source_ranges_come_from_the_field_or_else_from_the_annotation() {
+    for (field, annotation, expected) in [
+        (json!([]), " 192.0.2.0/24, 10.0.0.0/8", Some("[192.0.2.0/24, 10.0.0.0/8]")),
+        (json!([" 198.51.100.0/24"]), "192.0.2.0/24", Some("[198.51.100.0/24]")),
+        (Value::Null, "2001:db8::/32", Some("[]")),
+        (Value::Null, " ", None),
+    ] {
+        let mut web = service("web", 1, &json!({"type": "LoadBalancer", "loadBalancerSourceRanges": field}));
+        web["metadata"]["annotations"] =
+            json!({"service.beta.kubernetes.io/load-balancer-source-ranges": annotation});
+        web["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}});
+        let compiled = compiled([applied(&web)]);
+        let sources = compiled.frontends.iter().find_map(|frontend| frontend.sources.as_ref());
+        assert_eq!(sources.map(|ranges| format!("{ranges:?}")).as_deref(), expected);
+    }
+}
+
+#[test]
 fn duplicate_and_unusable_endpoints_are_left_out() {
     let mut other_port = slice("web-3", "web", &["10.42.2.7 there"]);
     other_port["ports"] = json!([{"name": "other", "port": 8080}, {"name": "TCP"}]);
