@@ -37,7 +37,7 @@ pub use network::Network;
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use policy::{ExplainPolicy, explain_policy};
 use snapshot::vips::VipSnapshot;
-pub use snapshot::{Listed, Scope, Snapshot};
+pub use snapshot::{Access, Listed, Scope, Snapshot, Update};
 
 /// Flags of every question.
 #[derive(Debug, Clone, Args)]

@@ -1,13 +1,15 @@
 //! How all checks and views read a name, a condition or the state of a pod. Pure.
 
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Node, NodeCondition, Pod, PodCondition};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Event, Node, NodeCondition, Pod, PodCondition};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
-use litek8s_crds::VipPlacement;
 use litek8s_crds::extended::VipGateway;
+use litek8s_crds::policy::{Port, Protocol};
+use litek8s_crds::{NatClass, VipPlacement, names};
 
 /// `namespace/name`
 pub fn key<K: ResourceExt>(object: &K) -> String {
@@ -45,6 +47,12 @@ pub fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
 /// A node's condition of this type.
 pub fn node_condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
+}
+
+/// The kind of NAT in front of a node.
+pub fn nat(node: &Node) -> NatClass {
+    let reason = node_condition(node, names::CONDITION_BEHIND_NAT).and_then(|found| found.reason.as_deref());
+    reason.map(NatClass::of_reason).unwrap_or_default()
 }
 
 /// A pod's condition of this type, if it has this status.
@@ -100,6 +108,22 @@ pub fn pod_state(pod: &Pod) -> &str {
 pub fn is_client(gateway: &VipGateway, pod: &Pod) -> bool {
     !litek8s_podspec::is_terminal(pod)
         && gateway.spec.is_client(&pod.namespace().unwrap_or_default(), pod.labels())
+}
+
+/// When an Event last happened. Which fields it has depends on the API that it was written with.
+pub fn last_seen(event: &Event) -> Option<Timestamp> {
+    let times = [
+        event.series.as_ref().and_then(|series| series.last_observed_time.as_ref()).map(|time| time.0),
+        event.last_timestamp.as_ref().map(|time| time.0),
+        event.event_time.as_ref().map(|time| time.0),
+        event.metadata.creation_timestamp.as_ref().map(|time| time.0),
+    ];
+    times.into_iter().flatten().next()
+}
+
+/// A port as the API's objects give it.
+pub fn port(protocol: Option<&str>, number: i32) -> Option<Port> {
+    Some(Port { protocol: Protocol::from_name(protocol.unwrap_or("TCP"))?, number: number.try_into().ok()? })
 }
 
 /// Whether an endpoint gets new connections.

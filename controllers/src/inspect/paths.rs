@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use litek8s_crds::{NatClass, PathState, Route, names};
 
 use super::node_state::{NodeState, NodeStates};
-use super::objects::node_condition;
+use super::objects::{nat, node_condition};
 use crate::mesh::{NodeFact, gather};
 
 pub(super) const NOT_PROVEN: &str = "the direct path is not proven yet";
@@ -65,9 +65,7 @@ impl<'a> Member<'a> {
     }
 
     pub(super) fn nat(&self) -> NatClass {
-        let reason =
-            node_condition(self.node, names::CONDITION_BEHIND_NAT).and_then(|found| found.reason.as_deref());
-        reason.map(NatClass::of_reason).unwrap_or_default()
+        nat(self.node)
     }
 
     /// Cause and cure, if the node's agent sees its firewall drop forwarded packets.

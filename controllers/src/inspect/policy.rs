@@ -15,13 +15,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use litek8s_crds::policy::Port;
 use litek8s_policy_compiler::model::Model;
 use litek8s_policy_compiler::{Cluster, dns_addresses};
 
 use super::request::Failure;
-use super::snapshot::{Listed, Scope, Snapshot};
+use super::snapshot::{Scope, Snapshot};
 use super::{Format, client, print, read_failed};
 
 /// Flags of `litek8s policy explain`.
@@ -65,19 +65,26 @@ pub fn explain_policy(options: ExplainPolicy) -> BoxFuture<'static, anyhow::Resu
 impl Snapshot {
     /// The input of the policies' model, unless a kind is missing on which a verdict depends.
     pub fn policy_input(&self) -> Result<Cluster, Failure> {
-        fn owned<K: Clone>(listed: &Listed<K>) -> Result<Vec<K>, Failure> {
-            listed.complete().map(|_| listed.iter().cloned().collect())
-        }
         self.services.complete()?;
         self.slices.complete()?;
-        Ok(Cluster {
-            namespaces: owned(&self.namespaces)?,
-            nodes: owned(&self.nodes)?,
-            pods: owned(&self.pods)?,
-            policies: owned(&self.policies)?,
-            cluster_policies: owned(&self.cluster_policies)?,
+        self.namespaces.complete()?;
+        self.nodes.complete()?;
+        self.pods.complete()?;
+        self.policies.complete()?;
+        self.cluster_policies.complete()?;
+        Ok(self.policy_input_for(self.pods.iter().cloned().collect()))
+    }
+
+    /// The same for these pods only, from whatever is known.
+    pub fn policy_input_for(&self, pods: Vec<Pod>) -> Cluster {
+        Cluster {
+            namespaces: self.namespaces.sorted().cloned().collect(),
+            nodes: self.nodes.sorted().cloned().collect(),
+            pods,
+            policies: self.policies.sorted().cloned().collect(),
+            cluster_policies: self.cluster_policies.sorted().cloned().collect(),
             dns_service: self.services.named("kube-system", "kube-dns").cloned(),
-        })
+        }
     }
 
     /// The Service that answers at an address: a cluster, external or load balancer address, or a node port.
@@ -86,7 +93,7 @@ impl Snapshot {
     }
 
     /// The addresses at which the nodes answer DNS themselves.
-    fn dns_addresses(&self) -> Vec<IpAddr> {
+    pub fn dns_addresses(&self) -> Vec<IpAddr> {
         dns_addresses(self.services.named("kube-system", "kube-dns"))
     }
 }

@@ -7,6 +7,7 @@ use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
 use litek8s_daemon::message::readable;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::finding::{Area, Finding, Severity};
@@ -15,12 +16,14 @@ use super::finding::{Area, Finding, Severity};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_BODY_MIB: usize = 16;
 
-/// A request without the wanted answer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// A request without the wanted answer. In JSON it is its message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
+#[serde(transparent)]
 #[error("{message}")]
 #[non_exhaustive]
 pub struct Failure {
     /// The HTTP status, if there was a response.
+    #[serde(skip)]
     pub code: Option<u16>,
     /// The cause, in words.
     pub message: String,

@@ -1,4 +1,4 @@
-//! The one reading of a cluster that `doctor`, `tree`, the `explain` commands and the web UI's findings are made from.
+//! The one reading of a cluster that `doctor`, `tree`, the `explain` commands and the web UI are made from.
 //! A list that fails is kept as such, so that no check takes it for an empty one.
 
 mod listed;
@@ -30,8 +30,9 @@ use litek8s_crds::{BgpPeer, MeshPeer, VipConfig, VipGuard, VipPlacement, names};
 use super::doctor::MeshDiagnosis;
 use super::members::{self, ApiVip, Members};
 use super::node_state::{NodeState, NodeStates};
+use super::objects::controller;
 use super::request::{self, Failure};
-pub use listed::Listed;
+pub use listed::{Access, Listed, Update};
 
 /// How much is read. Each scope includes those before it; the other kinds stay empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +60,8 @@ macro_rules! snapshot {
             pub nodes: Listed<Node>,
             /// Each Lease.
             pub leases: Listed<Lease>,
+            /// Each Event, where a watch keeps them. [`Snapshot::read`] lists only the warnings.
+            pub events: Listed<Event>,
             /// The state of each node.
             pub states: NodeStates,
             /// The state of each pair of nodes.
@@ -166,6 +169,29 @@ impl Snapshot {
         })
     }
 
+    /// Kind and name of a pod's topmost controller. A ReplicaSet that is not known shows its Deployment by its name,
+    /// which is the Deployment's and the hash.
+    pub fn workload_of<'a>(&'a self, pod: &'a Pod) -> Option<(&'a str, &'a str)> {
+        let above = |metadata| controller(metadata).map(|owner| (owner.kind.as_str(), owner.name.as_str()));
+        let (namespace, (kind, name)) = (pod.namespace().unwrap_or_default(), above(&pod.metadata)?);
+        let by_hash = || {
+            let hash = pod.labels().get("pod-template-hash")?;
+            Some(("Deployment", name.strip_suffix(hash.as_str())?.strip_suffix('-')?))
+        };
+        let top = match kind {
+            "ReplicaSet" => {
+                self.replica_sets.named(&namespace, name).map_or_else(by_hash, |set| above(&set.metadata))
+            }
+            "Job" => self
+                .jobs
+                .named(&namespace, name)
+                .and_then(|job| above(&job.metadata))
+                .filter(|(kind, _)| *kind == "CronJob"),
+            _ => None,
+        };
+        top.or(Some((kind, name)))
+    }
+
     /// The unfinished pods that are selected to forward for a gateway.
     pub fn gateway_pods(&self, gateway: &VipGateway) -> Vec<&Pod> {
         let forwards =
@@ -199,9 +225,12 @@ async fn leases(client: &Client, agent_namespace: Option<&str>) -> Listed<Lease>
     let mut leases = Listed::<Lease>::default();
     list(client, Selector::all(), &mut leases).await;
     let Some(namespace) = agent_namespace else { return leases };
-    if let Some(failure) = leases.failure.take() {
+    let everywhere = leases.access();
+    if everywhere != Access::Complete {
         list(client, Selector::namespace(namespace), &mut leases).await;
-        leases.failure.get_or_insert(failure);
+        if leases.access == Access::Complete {
+            leases.access = everywhere;
+        }
         return leases;
     }
     let counts = |lease: &&Lease| {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ObjectMeta;
+use litek8s_controllers::inspect::objects::last_seen;
 
 use crate::Snapshot;
 
@@ -47,10 +48,6 @@ impl<'a> Warnings<'a> {
             events.filter_map(|event| Some((event.reason.as_deref()?, event.message.as_deref()?.trim())));
         texts.find(|(reason, message)| wanted.iter().any(|one| one == reason || message.starts_with(*one)))
     }
-}
-
-fn last_seen(event: &Event) -> Option<Timestamp> {
-    event.last_timestamp.as_ref().or(event.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
 /// The fix of the first entry whose words are in `message`.

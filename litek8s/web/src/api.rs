@@ -1,6 +1,7 @@
 //! The routes below `/api/`. They are private to the page, and change with it.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ use litek8s_doctor::{Diagnosis, Mode};
 
 use crate::connect::Target;
 use crate::memo::Memo;
-use crate::objects::Shared;
 use crate::reply::{Cause, Failure, json};
 use crate::view::{self, policy};
+use crate::watch::Shared;
 
 /// How long answers are kept that list several kinds.
 const MAX_AGE: Duration = Duration::from_secs(10);
@@ -47,11 +48,11 @@ impl Api {
     pub(crate) async fn answer(&self, route: &str, query: &str) -> Result<Bytes, Failure> {
         let query = Query::parse(query);
         match route {
-            "cluster" => json(&view::cluster(&self.objects.lock(), &self.target)),
-            "workloads" => json(&view::workloads::workloads(&self.objects.lock())),
+            "cluster" => json(&view::cluster(&self.objects.read(), &self.target)),
+            "workloads" => json(&view::workloads::workloads(&self.objects.read())),
             "details" => {
                 let (kind, namespace, name) = (query.get("kind"), query.get("namespace"), query.get("name"));
-                json(&view::details::details(&self.objects.lock(), kind, namespace, name))
+                json(&view::details::details(&self.objects.read(), kind, namespace, name))
             }
             "policy" => self.policy(&query).await,
             "placements" => self.placements().await,
@@ -88,13 +89,22 @@ impl Api {
     async fn policy(&self, query: &Query) -> Result<Bytes, Failure> {
         let question =
             policy::Question::parse(query.get("namespace"), query.get("port"), query.get("outside"))?;
-        let input = policy::Input::gather(&self.objects.lock(), &question);
+        let input = policy::Input::gather(&self.objects.read(), &question);
         tokio::task::spawn_blocking(move || json(&input.judge())).await.map_err(Failure::unavailable)?
+    }
+
+    /// Changes with every VipAddress.
+    fn vips_version(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for address in self.objects.read().addresses.sorted() {
+            address.metadata.resource_version.hash(&mut hasher);
+        }
+        hasher.finish()
     }
 
     /// The output of `litek8s vip explain -o json`, for VipAddresses in which an older controller recorded no reason.
     async fn placements(&self) -> Result<Bytes, Failure> {
-        let (version, client) = (self.objects.lock().vips.version, self.client.clone());
+        let (version, client) = (self.vips_version(), self.client.clone());
         let explain = async move {
             json(&litek8s_controllers::inspect::vip_explanation(client).await.map_err(Failure::unavailable)?)
         };
@@ -102,7 +112,7 @@ impl Api {
     }
 
     async fn network(&self) -> Result<Bytes, Failure> {
-        let (version, client) = (self.objects.lock().vips.version, self.client.clone());
+        let (version, client) = (self.vips_version(), self.client.clone());
         let describe =
             async move { json(&Network::of(&Snapshot::read(&client, Scope::Workloads, None).await)) };
         self.network.get(version, Box::pin(describe)).await
@@ -112,8 +122,7 @@ impl Api {
         let client = self.client.clone();
         let diagnose = async move { Ok(Arc::new(Diagnosis::read(client, Mode::ReadOnly).await)) };
         // A node that fails or returns is diagnosed at once.
-        let failed =
-            self.objects.lock().node_states().iter().filter(|node| node.state != NodeState::Ready).count();
+        let failed = self.objects.read().states.iter().filter(|node| node.state != NodeState::Ready).count();
         self.diagnosis.get(failed as u64, Box::pin(diagnose)).await
     }
 }

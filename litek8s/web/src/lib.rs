@@ -1,6 +1,6 @@
 //! `litek8s ui`: a read-only live page of a cluster, served on loopback.
 //!
-//! `watch` keeps `objects` up to date with the user's own credentials. The pure functions of `view` turn them into the
+//! `watch` keeps a `Snapshot` up to date with the user's own credentials. The pure functions of `view` turn it into the
 //! JSON that `api` serves, and the page in `page/` polls it. `guard` decides which requests are answered. Nothing but
 //! GET requests is sent to the cluster, and the browser cannot choose their paths.
 
@@ -10,7 +10,6 @@ mod browser;
 mod connect;
 mod guard;
 mod memo;
-mod objects;
 mod reply;
 mod server;
 mod view;
@@ -73,7 +72,7 @@ pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, 
         writeln!(std::io::stdout(), "{url}").context("failed to print the address")?;
         let _launch_file = if options.no_open { None } else { browser::open(&url) };
 
-        let objects = objects::Shared::default();
+        let objects = watch::Shared::default();
         let _watches = watch::start(&client, &target.namespace, &objects);
         server::serve(listener, secret, Arc::new(Api::new(client, target, objects)), shutdown).await;
         Ok(())

@@ -1,4 +1,4 @@
-//! What the page shows, as pure functions of the objects. `web/types.d.ts` describes the same JSON for the page.
+//! What the page shows, as pure functions of the snapshot. `web/types.d.ts` describes the same JSON for the page.
 
 pub(crate) mod details;
 mod events;
@@ -8,11 +8,10 @@ pub(crate) mod policy;
 mod vips;
 pub(crate) mod workloads;
 
-use litek8s_controllers::inspect::{MeshLink, mesh_links};
+use litek8s_controllers::inspect::{Access, MeshLink, Snapshot, mesh_links};
 use serde::Serialize;
 
 use crate::connect::Target;
-use crate::objects::{Access, Objects};
 
 /// A kind of which a view lacks objects, or may have old ones.
 #[derive(Debug, PartialEq, Serialize)]
@@ -40,38 +39,48 @@ pub(crate) struct ClusterView {
     notices: Vec<Notice>,
 }
 
-pub(crate) fn cluster(objects: &Objects, target: &Target) -> ClusterView {
-    let states = objects.node_states();
+pub(crate) fn cluster(objects: &Snapshot, target: &Target) -> ClusterView {
     ClusterView {
         target: target.clone(),
-        nodes: nodes::nodes(objects, &states),
-        links: mesh_links(&Vec::from_iter(objects.nodes.iter().cloned()), &states),
-        vips: vips::vips(objects, &states),
+        nodes: nodes::nodes(objects),
+        links: mesh_links(&objects.nodes, &objects.states),
+        vips: vips::vips(objects),
         vip_events: events::newest(objects, |event| {
             event.reason.as_deref().is_some_and(|reason| reason.starts_with("Vip"))
         }),
         notices: notices([
             ("Node", objects.nodes.access()),
             ("Pod", objects.pods.access()),
-            ("VipAddress", objects.vips.access()),
+            ("VipAddress", objects.addresses.access()),
             ("Service", objects.services.access()),
             ("Event", objects.events.access()),
         ]),
     }
 }
 
+/// A complete listing of a JSON array.
+#[cfg(test)]
+fn listing<K: litek8s_client::Object>(objects: serde_json::Value) -> litek8s_controllers::inspect::Listed<K> {
+    serde_json::from_value::<Vec<K>>(objects).unwrap().into()
+}
+
 #[cfg(test)]
 mod tests {
+    use litek8s_controllers::inspect::{Update, request};
     use serde_json::json;
 
     use super::*;
-    use crate::objects::{Store, Update, listing};
 
     #[test]
     fn a_forbidden_kind_is_said_and_does_not_look_empty() {
-        let mut objects = Objects { pods: listing(json!([])), ..Objects::default() };
-        objects.nodes.update(Update::Listed(Access::Forbidden("nodes is forbidden".into()), Vec::new()));
-        objects.vips.update(Update::Listed(Access::Absent, Vec::new()));
+        let mut objects = Snapshot::default();
+        objects.services.update(Update::Listed(Access::Loading, Vec::new()));
+        objects.events.update(Update::Listed(Access::Loading, Vec::new()));
+        objects.nodes.update(Update::Listed(
+            Access::Forbidden(request::Failure::new(None, "nodes is forbidden")),
+            Vec::new(),
+        ));
+        objects.addresses.update(Update::Listed(Access::Absent, Vec::new()));
         assert_eq!(
             json!(cluster(&objects, &Target::default()))["notices"],
             json!([

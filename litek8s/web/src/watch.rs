@@ -1,8 +1,10 @@
 //! One watch per kind. It works with whatever rights the user has: all namespaces or one, with or without `watch`.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -11,6 +13,8 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{ApiResource, DynamicObject};
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource};
+use litek8s_controllers::inspect::request::Failure;
+use litek8s_controllers::inspect::{Access, NodeStates, Snapshot, Update};
 use litek8s_crds::VipAddress;
 use litek8s_crds::policy::ClusterNetworkPolicy;
 use litek8s_daemon::backoff::Retry;
@@ -18,15 +22,32 @@ use tokio::task::JoinSet;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
-use crate::objects::{Access, Objects, Shared, Store, Update, key};
-use crate::reply::Failure;
+use crate::reply;
 
 /// How often a kind is tried again that is forbidden or absent, or listed if it may not be watched.
 const POLL: Duration = Duration::from_secs(10);
 /// The server ends a watch after this many seconds, before the client's read timeout would.
 const WATCH_SECONDS: u32 = 60;
 
-type Field = fn(&mut Objects) -> &mut dyn Store;
+/// Written by the watches, read by requests. The kinds that are not watched stay empty.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Shared(Arc<Mutex<Snapshot>>);
+
+impl Shared {
+    /// The snapshot, with the current states of its nodes.
+    pub(crate) fn read(&self) -> MutexGuard<'_, Snapshot> {
+        let mut all = self.lock();
+        all.states = NodeStates::new(&all.nodes[..], &all.leases[..], all.now);
+        all
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Snapshot> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Updates the field of one kind.
+type Field = fn(&mut Snapshot, Update);
 
 struct Kind {
     resource: ApiResource,
@@ -42,28 +63,37 @@ fn global<K: Resource<DynamicType = ()>>(field: Field) -> Kind {
     Kind { namespaced: false, ..namespaced::<K>(field) }
 }
 
+/// The Leases are judged as of their last update: one that ages only because the watch has stalled shows nothing.
+fn update_leases(all: &mut Snapshot, update: Update) {
+    if matches!(update, Update::Listed(..) | Update::Applied(_)) {
+        all.now = Timestamp::now();
+    }
+    all.leases.update(update);
+}
+
 /// Fills `objects` until the result is dropped. `namespace` is the one to fall back to.
 pub(crate) fn start(client: &Client, namespace: &str, objects: &Shared) -> JoinSet<()> {
     let kinds = [
-        global::<Node>(|all| &mut all.nodes),
-        global::<Namespace>(|all| &mut all.namespaces),
-        global::<ClusterNetworkPolicy>(|all| &mut all.cluster_policies),
-        namespaced::<Lease>(|all| &mut all.leases),
-        namespaced::<Pod>(|all| &mut all.pods),
-        namespaced::<Service>(|all| &mut all.services),
-        namespaced::<Event>(|all| &mut all.events),
-        namespaced::<VipAddress>(|all| &mut all.vips),
-        namespaced::<NetworkPolicy>(|all| &mut all.policies),
-        namespaced::<Deployment>(|all| &mut all.deployments),
-        namespaced::<StatefulSet>(|all| &mut all.stateful_sets),
-        namespaced::<DaemonSet>(|all| &mut all.daemon_sets),
-        namespaced::<Job>(|all| &mut all.jobs),
-        namespaced::<CronJob>(|all| &mut all.cron_jobs),
+        global::<Node>(|all, update| all.nodes.update(update)),
+        global::<Namespace>(|all, update| all.namespaces.update(update)),
+        global::<ClusterNetworkPolicy>(|all, update| all.cluster_policies.update(update)),
+        namespaced::<Lease>(update_leases),
+        namespaced::<Pod>(|all, update| all.pods.update(update)),
+        namespaced::<Service>(|all, update| all.services.update(update)),
+        namespaced::<Event>(|all, update| all.events.update(update)),
+        namespaced::<VipAddress>(|all, update| all.addresses.update(update)),
+        namespaced::<NetworkPolicy>(|all, update| all.policies.update(update)),
+        namespaced::<Deployment>(|all, update| all.deployments.update(update)),
+        namespaced::<StatefulSet>(|all, update| all.stateful_sets.update(update)),
+        namespaced::<DaemonSet>(|all, update| all.daemon_sets.update(update)),
+        namespaced::<Job>(|all, update| all.jobs.update(update)),
+        namespaced::<CronJob>(|all, update| all.cron_jobs.update(update)),
     ];
     let mut tasks = JoinSet::new();
     for kind in kinds {
         let watch =
             Watch { client: client.clone(), namespace: namespace.to_owned(), kind, objects: objects.clone() };
+        watch.send(Update::Listed(Access::Loading, Vec::new()));
         tasks.spawn(watch.run());
     }
     tasks
@@ -74,10 +104,10 @@ pub(crate) fn start(client: &Client, namespace: &str, objects: &Shared) -> JoinS
 enum Ending {
     /// The `resourceVersion` is too old.
     Expired,
-    ListForbidden(String),
+    ListForbidden(Failure),
     WatchForbidden,
     Absent,
-    Failed(String),
+    Failed(Failure),
 }
 
 struct Watch {
@@ -132,7 +162,7 @@ impl Watch {
                     self.send(Update::Listed(access.clone(), std::mem::take(&mut list)));
                 }
                 Ok(watcher::Event::Apply(object)) => self.send(Update::Applied(Box::new(object))),
-                Ok(watcher::Event::Delete(object)) => self.send(Update::Deleted(key(&object))),
+                Ok(watcher::Event::Delete(object)) => self.send(Update::Deleted(Box::new(object))),
                 Err(error) => return ending(error),
             }
         }
@@ -140,7 +170,7 @@ impl Watch {
     }
 
     fn send(&self, update: Update) {
-        (self.kind.field)(&mut self.objects.lock()).update(update);
+        (self.kind.field)(&mut self.objects.lock(), update);
     }
 }
 
@@ -150,15 +180,18 @@ fn ending(error: watcher::Error) -> Ending {
         watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => (false, error),
         watcher::Error::WatchError(status) => (false, kube::Error::Api(status)),
         watcher::Error::NoResourceVersion => {
-            return Ending::Failed("the list has no resourceVersion".to_owned());
+            return Ending::Failed(Failure::new(None, "the list has no resourceVersion"));
         }
     };
-    let kube::Error::Api(status) = error else { return Ending::Failed(Failure::unavailable(error).message) };
+    let kube::Error::Api(status) = error else {
+        return Ending::Failed(Failure::new(None, reply::Failure::unavailable(error).message));
+    };
+    let failure = Failure::new(Some(status.code), &status.message);
     match status.code {
-        403 if listing => Ending::ListForbidden(status.message),
+        403 if listing => Ending::ListForbidden(failure),
         403 => Ending::WatchForbidden,
         404 => Ending::Absent,
         410 => Ending::Expired,
-        _ => Ending::Failed(status.message),
+        _ => Ending::Failed(failure),
     }
 }

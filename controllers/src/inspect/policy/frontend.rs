@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Service, ServicePort, ServiceSpec};
 use kube::ResourceExt;
 use litek8s_crds::client_address::{self, ANNOTATION_PRESERVE, TunnelReport};
-use litek8s_crds::policy::{Port, Protocol};
+use litek8s_crds::policy::Port;
 use litek8s_crds::source_ranges::source_ranges;
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::node_addresses;
@@ -15,7 +15,7 @@ use super::flow::{Flow, Party, of_family};
 use super::port::WantedPort;
 use crate::cidr;
 use crate::inspect::network::entry_nodes;
-use crate::inspect::objects::{is_endpoint_ready, key, service_of, users};
+use crate::inspect::objects::{is_endpoint_ready, key, port, service_of, users};
 use crate::inspect::snapshot::Snapshot;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -246,10 +246,6 @@ impl<'a> Frontend<'a> {
 fn ports(service: &Service) -> impl Iterator<Item = (&ServicePort, Port)> {
     let entries = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     entries.filter_map(|entry| Some((entry, port(entry.protocol.as_deref(), entry.port)?)))
-}
-
-fn port(protocol: Option<&str>, number: i32) -> Option<Port> {
-    Some(Port { protocol: Protocol::from_name(protocol.unwrap_or("TCP"))?, number: number.try_into().ok()? })
 }
 
 /// Where a port of a Service leads.

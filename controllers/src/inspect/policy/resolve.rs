@@ -113,13 +113,8 @@ fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Re
 /// One pod that stands for a workload, as with `kubectl exec`: a ready one if there is any.
 fn pod_of<'a>(snapshot: &'a Snapshot, namespace: &str, kind: &str, name: &str) -> Option<&'a Pod> {
     let belongs = |pod: &&Pod| {
-        let owner = controller(&pod.metadata);
-        let next = owner.and_then(|owner| match owner.kind.as_str() {
-            "ReplicaSet" => controller(&snapshot.replica_sets.named(namespace, &owner.name)?.metadata),
-            "Job" => controller(&snapshot.jobs.named(namespace, &owner.name)?.metadata),
-            _ => None,
-        });
-        owner.into_iter().chain(next).any(|owner| owner.kind == kind && owner.name == name)
+        controller(&pod.metadata).is_some_and(|owner| owner.kind == kind && owner.name == name)
+            || snapshot.workload_of(pod) == Some((kind, name))
     };
     let pods = snapshot.pods.in_namespace(namespace).filter(belongs);
     pods.filter(|pod| !litek8s_podspec::is_terminal(pod) && !pod_addresses(pod).is_empty())

@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::inspect::Listed;
 
 pub(in crate::inspect) fn typed<T: DeserializeOwned + kube::Resource>(value: Value) -> Listed<T> {
     serde_json::from_value::<Vec<T>>(value).unwrap().into()

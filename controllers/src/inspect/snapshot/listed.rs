@@ -1,12 +1,39 @@
 //! The objects of one kind, and why they are not all known. Pure.
 
-use std::collections::BTreeMap;
+mod update;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use kube::{Resource, ResourceExt};
+use serde::Serialize;
 
 use crate::inspect::request::Failure;
+pub use update::Update;
+
+/// How much of a kind is known.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "state", content = "detail", rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Access {
+    /// The first list of a watch has not ended.
+    Loading,
+    /// No object is missing.
+    Complete,
+    /// The user may list only this namespace.
+    Namespace(String),
+    /// The user may not list the kind.
+    Forbidden(Failure),
+    /// The cluster does not serve the kind.
+    Absent,
+    /// The list has failed.
+    Failed(Failure),
+    /// The watch has failed. The objects are those from before.
+    Stale(Failure),
+    /// Complete but for this many objects that do not fit their type.
+    Unreadable(usize),
+}
 
 /// The objects of one kind that could be read. A kind that the cluster does not have is complete and empty.
 #[derive(Debug)]
@@ -16,30 +43,54 @@ pub struct Listed<K> {
     index: BTreeMap<String, BTreeMap<String, usize>>,
     /// The same by namespace, label and value, from the first selection on.
     by_label: OnceLock<BTreeMap<[String; 3], Vec<usize>>>,
-    pub(super) failure: Option<Failure>,
+    /// The objects that do not fit their type, as `namespace/name`.
+    unreadable: BTreeSet<String>,
+    pub(super) access: Access,
 }
 
 impl<K> Listed<K> {
     /// A list that has failed.
     pub fn failed(failure: Failure) -> Self {
-        Self { failure: Some(failure), ..Self::default() }
+        let access = match failure.code {
+            Some(404) => Access::Absent,
+            _ if failure.is_forbidden() => Access::Forbidden(failure),
+            _ => Access::Failed(failure),
+        };
+        Self { access, ..Self::default() }
+    }
+
+    /// How much of the kind is known.
+    pub fn access(&self) -> Access {
+        if self.access == Access::Complete && !self.unreadable.is_empty() {
+            Access::Unreadable(self.unreadable.len())
+        } else {
+            self.access.clone()
+        }
     }
 
     /// The objects, if none is missing.
     pub fn complete(&self) -> Result<&[Arc<K>], Failure> {
-        match &self.failure {
-            Some(failure) if self.is_served() => Err(failure.clone()),
-            Some(_) | None => Ok(&self.items),
+        match self.access() {
+            Access::Complete | Access::Absent => Ok(&self.items),
+            Access::Forbidden(failure) | Access::Failed(failure) | Access::Stale(failure) => Err(failure),
+            Access::Loading | Access::Namespace(_) | Access::Unreadable(_) => {
+                Err(Failure::new(None, "not all objects are known"))
+            }
         }
     }
 
     pub(crate) fn is_served(&self) -> bool {
-        self.failure.as_ref().is_none_or(|failure| failure.code != Some(404))
+        self.access != Access::Absent
     }
 
-    /// The objects, in the server's order.
+    /// The objects, in the server's order until an [`Update`] changes it.
     pub fn iter(&self) -> impl Iterator<Item = &K> + Clone {
         self.items.iter().map(|item| &**item)
+    }
+
+    /// The objects, by namespace and name.
+    pub fn sorted(&self) -> impl Iterator<Item = &K> {
+        self.index.values().flatten().map(|(_, position)| &*self.items[*position])
     }
 
     /// The objects of a namespace, by name.
@@ -68,6 +119,18 @@ impl<K: ResourceExt> Listed<K> {
             .collect()
     }
 
+    fn push(&mut self, object: K) {
+        self.items.push(Arc::new(object));
+        self.index_at(self.items.len() - 1);
+    }
+
+    fn index_at(&mut self, position: usize) {
+        if let Some(object) = self.items.get(position) {
+            let names = self.index.entry(object.namespace().unwrap_or_default()).or_default();
+            names.insert(object.name_any(), position);
+        }
+    }
+
     fn index_labels(&self) -> BTreeMap<[String; 3], Vec<usize>> {
         let mut index = BTreeMap::<[String; 3], Vec<usize>>::new();
         for (position, object) in self.iter().enumerate() {
@@ -83,13 +146,19 @@ impl<K: ResourceExt> Listed<K> {
 impl<K: Resource<DynamicType = ()>> Listed<K> {
     /// The name of the kind, if the user may not list it.
     pub(crate) fn forbidden(&self) -> Option<String> {
-        self.failure.as_ref().filter(|failure| failure.is_forbidden()).map(|_| K::plural(&()).into_owned())
+        matches!(self.access, Access::Forbidden(_)).then(|| K::plural(&()).into_owned())
     }
 }
 
 impl<K> Default for Listed<K> {
     fn default() -> Self {
-        Self { items: Vec::new(), index: BTreeMap::new(), by_label: OnceLock::new(), failure: None }
+        Self {
+            items: Vec::new(),
+            index: BTreeMap::new(),
+            by_label: OnceLock::new(),
+            unreadable: BTreeSet::new(),
+            access: Access::Complete,
+        }
     }
 }
 
@@ -105,9 +174,7 @@ impl<K: ResourceExt> From<Vec<K>> for Listed<K> {
     fn from(objects: Vec<K>) -> Self {
         let mut listed = Self::default();
         for object in objects {
-            let names = listed.index.entry(object.namespace().unwrap_or_default()).or_default();
-            names.insert(object.name_any(), listed.items.len());
-            listed.items.push(Arc::new(object));
+            listed.push(object);
         }
         listed
     }

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Event;
+use kube::Resource;
+use litek8s_controllers::inspect::Snapshot;
 use serde::Serialize;
 
 use super::events::{EventView, newest};
-use super::workloads::owner;
 use super::{Notice, notices};
-use crate::objects::Objects;
 
 /// It repeats the whole object, with the values of its environment variables.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -23,22 +23,23 @@ pub(crate) struct Details {
 }
 
 /// An object that does not exist has only its Events.
-pub(crate) fn details(objects: &Objects, kind: &str, namespace: &str, name: &str) -> Details {
+pub(crate) fn details(objects: &Snapshot, kind: &str, namespace: &str, name: &str) -> Details {
     let metadata = match kind {
-        "Node" => objects.nodes.get("", name).map(|node| &node.metadata),
-        "Pod" => objects.pods.get(namespace, name).map(|pod| &pod.metadata),
-        _ => {
-            let listing = objects.controllers().into_iter().find(|(known, _)| *known == kind);
-            listing.and_then(|(_, listing)| listing.get(namespace, name)).map(|found| &found.metadata)
-        }
+        "Node" => objects.nodes.named("", name).map(Resource::meta),
+        "Pod" => objects.pods.named(namespace, name).map(Resource::meta),
+        "Deployment" => objects.deployments.named(namespace, name).map(Resource::meta),
+        "StatefulSet" => objects.stateful_sets.named(namespace, name).map(Resource::meta),
+        "DaemonSet" => objects.daemon_sets.named(namespace, name).map(Resource::meta),
+        "Job" => objects.jobs.named(namespace, name).map(Resource::meta),
+        "CronJob" => objects.cron_jobs.named(namespace, name).map(Resource::meta),
+        _ => None,
     };
     let mut annotations = metadata.and_then(|metadata| metadata.annotations.clone()).unwrap_or_default();
     annotations.remove(LAST_APPLIED);
 
     let mut related: BTreeSet<(&str, &str)> = BTreeSet::from([(kind, name)]);
-    for pod in objects.pods.iter().filter(|pod| pod.metadata.namespace.as_deref() == Some(namespace)) {
-        let owner = owner(objects, pod);
-        if owner.kind == kind && owner.name == name {
+    for pod in objects.pods.in_namespace(namespace) {
+        if objects.workload_of(pod) == Some((kind, name)) {
             related.insert(("Pod", pod.metadata.name.as_deref().unwrap_or_default()));
             let owners = pod.metadata.owner_references.iter().flatten();
             related.extend(owners.map(|owner| (owner.kind.as_str(), owner.name.as_str())));
@@ -65,7 +66,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::objects::listing;
+    use crate::view::listing;
 
     #[test]
     fn a_workload_has_the_events_of_its_pods_and_not_its_last_applied_configuration() {
@@ -74,20 +75,17 @@ mod tests {
                 "involvedObject": {"namespace": namespace, "kind": kind, "name": name}})
         };
         let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "u", "controller": true});
-        let objects = Objects {
-            stateful_sets: listing(json!([{"metadata": {"namespace": "shop", "name": "db",
-                "annotations": {LAST_APPLIED: "password", "note": "<b>"}}}])),
-            pods: listing(
-                json!([{"metadata": {"namespace": "shop", "name": "db-0", "ownerReferences": [owner]}}]),
-            ),
-            events: listing(json!([
-                event("shop", "StatefulSet", "db"),
-                event("shop", "Pod", "db-0"),
-                event("shop", "Pod", "web"),
-                event("other", "Pod", "db-0"),
-            ])),
-            ..Objects::default()
-        };
+        let mut objects = Snapshot::default();
+        objects.stateful_sets = listing(json!([{"metadata": {"namespace": "shop", "name": "db",
+                "annotations": {LAST_APPLIED: "password", "note": "<b>"}}}]));
+        objects.pods =
+            listing(json!([{"metadata": {"namespace": "shop", "name": "db-0", "ownerReferences": [owner]}}]));
+        objects.events = listing(json!([
+            event("shop", "StatefulSet", "db"),
+            event("shop", "Pod", "db-0"),
+            event("shop", "Pod", "web"),
+            event("other", "Pod", "db-0"),
+        ]));
         let found = json!(details(&objects, "StatefulSet", "shop", "db"));
         assert_eq!(found["annotations"], json!({"note": "<b>"}));
         let about: Vec<_> =

@@ -6,11 +6,10 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
 use litek8s_controllers::inspect::objects::title;
-use litek8s_controllers::inspect::{Finding, Listed, Severity, Snapshot};
+use litek8s_controllers::inspect::{Finding, Severity, Snapshot};
 use serde::Serialize;
 
 use super::{Notice, notices};
-use crate::objects::Access;
 
 /// By the title of its object.
 type Worst<'a> = BTreeMap<&'a str, &'a Finding>;
@@ -63,18 +62,10 @@ pub(crate) fn inventory(cluster: &Snapshot, findings: &[Finding]) -> Inventory {
         entrances: ingresses.chain(services).collect(),
         claims: cluster.claims.iter().map(|one| row(one, claim(one), &worst)).collect(),
         notices: notices([
-            ("Ingress", access(&cluster.ingresses)),
-            ("Service", access(&cluster.services)),
-            ("PersistentVolumeClaim", access(&cluster.claims)),
+            ("Ingress", cluster.ingresses.access()),
+            ("Service", cluster.services.access()),
+            ("PersistentVolumeClaim", cluster.claims.access()),
         ]),
-    }
-}
-
-fn access<K>(listed: &Listed<K>) -> Access {
-    match listed.complete() {
-        Ok(_) => Access::Complete,
-        Err(failure) if failure.is_forbidden() => Access::Forbidden(failure.to_string()),
-        Err(failure) => Access::Failed(failure.to_string()),
     }
 }
 

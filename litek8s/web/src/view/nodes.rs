@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::node_condition;
-use litek8s_controllers::inspect::{NodeState, NodeStates};
-use litek8s_crds::{NatClass, names, relays};
+use litek8s_controllers::inspect::objects::nat;
+use litek8s_controllers::inspect::{Access, NodeState, NodeStates, Snapshot};
+use litek8s_crds::{names, relays};
 use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
-
-use crate::objects::{Access, Objects};
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -36,7 +34,7 @@ pub(super) struct NodeView {
     evidence: Option<String>,
 }
 
-pub(super) fn nodes(objects: &Objects, states: &NodeStates) -> Vec<NodeView> {
+pub(super) fn nodes(objects: &Snapshot) -> Vec<NodeView> {
     let mut pods: BTreeMap<&str, usize> = BTreeMap::new();
     let running = objects.pods.iter().filter(|pod| !is_terminal(pod));
     for node in running.filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()) {
@@ -44,14 +42,13 @@ pub(super) fn nodes(objects: &Objects, states: &NodeStates) -> Vec<NodeView> {
     }
     let counted = objects.pods.access() == Access::Complete;
     let count = |node: &Node| pods.get(node.name_any().as_str()).copied().unwrap_or(0);
-    objects.nodes.iter().map(|node| view(node, states, counted.then(|| count(node)))).collect()
+    objects.nodes.sorted().map(|node| view(node, &objects.states, counted.then(|| count(node)))).collect()
 }
 
 fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
     let name = node.name_any();
     let (state, evidence) = (states.of(&name), states.failed(&name).map(|node| node.evidence.clone()));
-    let nat = node_condition(node, names::CONDITION_BEHIND_NAT);
-    let nat = NatClass::of_reason(nat.and_then(|condition| condition.reason.as_deref()).unwrap_or_default());
+    let nat = nat(node);
     let (spec, info) =
         (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.node_info.as_ref()));
     NodeView {
@@ -78,10 +75,11 @@ fn is_in_mesh(node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use litek8s_controllers::inspect::Update;
     use serde_json::json;
 
     use super::*;
-    use crate::objects::listing;
+    use crate::view::listing;
 
     #[test]
     fn a_node_shows_its_nat_and_evidence_and_counts_pods_only_if_all_are_known() {
@@ -90,9 +88,11 @@ mod tests {
             {"type": "DiskPressure", "status": "False"},
             {"type": names::CONDITION_BEHIND_NAT, "status": "True", "reason": "EndpointDependent"},
         ]);
-        let all = listing(json!([{"metadata": {"name": "a"}, "status": {"conditions": conditions}}]));
-        let mut objects = Objects { nodes: all, ..Objects::default() };
-        let node = nodes(&objects, &objects.node_states()).remove(0);
+        let mut objects = Snapshot::default();
+        objects.nodes = listing(json!([{"metadata": {"name": "a"}, "status": {"conditions": conditions}}]));
+        objects.states = NodeStates::without_leases(&objects.nodes[..]);
+        objects.pods.update(Update::Listed(Access::Loading, Vec::new()));
+        let node = nodes(&objects).remove(0);
         assert_eq!(
             (node.ready, node.in_mesh, node.nat, node.pods),
             (false, false, "EndpointDependent", None)
@@ -100,6 +100,6 @@ mod tests {
         assert_eq!(node.evidence.as_deref(), Some("silent"));
         let pod = |phase: &str| json!({"metadata": {"name": phase}, "spec": {"nodeName": "a", "containers": []}, "status": {"phase": phase}});
         objects.pods = listing(json!([pod("Running"), pod("Succeeded")]));
-        assert_eq!(nodes(&objects, &objects.node_states())[0].pods, Some(1));
+        assert_eq!(nodes(&objects)[0].pods, Some(1));
     }
 }

@@ -7,14 +7,13 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use litek8s_controllers::inspect::policy_reason;
+use litek8s_controllers::inspect::{Access, Snapshot, policy_reason};
 use litek8s_crds::policy::{Port, Protocol};
 use litek8s_policy_compiler::Cluster;
 use litek8s_policy_compiler::model::{Connection, Model, Side};
 use serde::Serialize;
 
 use super::{Notice, notices};
-use crate::objects::{Access, Objects};
 use crate::reply::{Cause, Failure};
 use endpoints::{Endpoint, Selection};
 
@@ -93,18 +92,11 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    pub(crate) fn gather(objects: &Objects, question: &Question) -> Self {
+    pub(crate) fn gather(objects: &Snapshot, question: &Question) -> Self {
         let known =
             matches!(objects.policies.access(), Access::Complete | Access::Namespace(_) | Access::Stale(_));
         let mut selection = if known { endpoints::select(objects, question) } else { Selection::default() };
-        let cluster = Cluster {
-            namespaces: objects.namespaces.iter().cloned().collect(),
-            nodes: objects.nodes.iter().map(|node| (**node).clone()).collect(),
-            pods: std::mem::take(&mut selection.pods),
-            policies: objects.policies.iter().cloned().collect(),
-            cluster_policies: objects.cluster_policies.iter().cloned().collect(),
-            dns_service: endpoints::dns_service(objects).cloned(),
-        };
+        let cluster = objects.policy_input_for(std::mem::take(&mut selection.pods));
         let kinds = [
             ("NetworkPolicy", objects.policies.access()),
             ("ClusterNetworkPolicy", objects.cluster_policies.access()),

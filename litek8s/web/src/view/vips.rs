@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use kube::ResourceExt;
-use litek8s_controllers::inspect::{NodeStates, Severity};
+use litek8s_controllers::inspect::{NodeStates, Severity, Snapshot};
 use litek8s_crds::{VipAddress, names};
 use serde::Serialize;
-
-use crate::objects::Objects;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,12 +26,12 @@ pub(super) struct Vip {
 }
 
 /// One entry per address, in their numerical order. During a move, that of the new node.
-pub(super) fn vips(objects: &Objects, states: &NodeStates) -> Vec<Vip> {
-    let mut all: Vec<&VipAddress> = objects.vips.iter().collect();
+pub(super) fn vips(objects: &Snapshot) -> Vec<Vip> {
+    let mut all: Vec<&VipAddress> = objects.addresses.sorted().map(|placed| &placed.address).collect();
     all.sort_by_key(|object| object.metadata.deletion_timestamp.is_none());
     let by_address: BTreeMap<(Option<IpAddr>, String), Vip> = all
         .into_iter()
-        .map(|object| vip(object, states))
+        .map(|object| vip(object, &objects.states))
         .map(|vip| ((vip.address.parse().ok(), vip.address.clone()), vip))
         .collect();
     by_address.into_values().collect()
@@ -60,7 +58,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::objects::listing;
+    use crate::view::listing;
 
     fn object(name: &str, address: &str, node: &str) -> Value {
         let ready = json!({"type": "Ready", "status": "True", "reason": "Ready", "message": "",
@@ -75,12 +73,11 @@ mod tests {
     #[test]
     fn the_last_report_of_a_dead_node_does_not_count() {
         let dead = json!({"type": "litek8s.dev/Reachable", "status": "False", "reason": "Dead"});
-        let objects = Objects {
-            nodes: listing(json!([{"metadata": {"name": "n"}, "status": {"conditions": [dead]}}])),
-            vips: listing(json!([object("a", "203.0.113.10", "n")])),
-            ..Objects::default()
-        };
-        let vip = vips(&objects, &objects.node_states()).remove(0);
+        let mut objects = Snapshot::default();
+        objects.nodes = listing(json!([{"metadata": {"name": "n"}, "status": {"conditions": [dead]}}]));
+        objects.addresses = listing(json!([object("a", "203.0.113.10", "n")]));
+        objects.states = NodeStates::without_leases(&objects.nodes[..]);
+        let vip = vips(&objects).remove(0);
         assert_eq!((vip.ready, vip.problem.as_deref()), (false, Some("n is dead: the VIP does not answer")));
     }
 
@@ -89,8 +86,9 @@ mod tests {
         let (mut new, mut old) = (object("a", "203.0.113.10", "new"), object("b", "203.0.113.10", "old"));
         old["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         new["status"] = json!({});
-        let all = listing(json!([new, old, object("c", "203.0.113.9", "old")]));
-        let found = vips(&Objects { vips: all, ..Objects::default() }, &NodeStates::default());
+        let mut objects = Snapshot::default();
+        objects.addresses = listing(json!([new, old, object("c", "203.0.113.9", "old")]));
+        let found = vips(&objects);
         let found: Vec<_> =
             found.iter().map(|vip| (vip.address.as_str(), vip.node.as_str(), vip.ready)).collect();
         assert_eq!(found, [("203.0.113.9", "old", true), ("203.0.113.10", "new", false)]);

@@ -8,11 +8,10 @@ use kube::api::ObjectMeta;
 use litek8s_controllers::inspect::objects::{
     container_statuses, containers, controller, is_pod_ready, pod_state,
 };
-use litek8s_controllers::inspect::{NodeState, NodeStates, stand_in_for};
+use litek8s_controllers::inspect::{NodeState, NodeStates, Snapshot, stand_in_for};
 use serde::Serialize;
 
 use super::{Notice, notices};
-use crate::objects::Objects;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct WorkloadsView {
@@ -33,7 +32,7 @@ struct Workload {
     #[serde(flatten)]
     owner: Owner,
     /// How many pods it wants; `None` if it does not say, or may not be read.
-    desired: Option<usize>,
+    desired: Option<i32>,
     schedule: Option<String>,
     pods: Vec<PodView>,
 }
@@ -84,47 +83,56 @@ struct ContainerView {
     image: String,
 }
 
-pub(crate) fn workloads(objects: &Objects) -> WorkloadsView {
+pub(crate) fn workloads(objects: &Snapshot) -> WorkloadsView {
     let mut all: BTreeMap<Owner, Workload> = BTreeMap::new();
-    for (kind, listing) in objects.controllers() {
-        for found in listing.iter().filter(|found| cron_job_of(&found.metadata).is_none()) {
-            let owner = named(&found.metadata, kind, found.metadata.name.as_deref().unwrap_or_default());
-            let desired = found.spec.replicas.or(found.status.desired_number_scheduled);
-            let schedule = found.spec.schedule.clone();
+    let mut add = |kind, metadata: &ObjectMeta, desired, schedule| {
+        if controller(metadata).is_none_or(|owner| owner.kind != "CronJob") {
+            let owner = named(metadata, kind, metadata.name.as_deref().unwrap_or_default());
             all.insert(owner.clone(), Workload { owner, desired, schedule, pods: Vec::new() });
         }
+    };
+    for one in objects.deployments.iter() {
+        add("Deployment", &one.metadata, one.spec.replicas, None);
     }
-    let states = objects.node_states();
-    for pod in objects.pods.iter() {
+    for one in objects.stateful_sets.iter() {
+        add("StatefulSet", &one.metadata, one.spec.replicas, None);
+    }
+    for one in objects.daemon_sets.iter() {
+        add(
+            "DaemonSet",
+            &one.metadata,
+            one.status.as_ref().map(|status| status.desired_number_scheduled),
+            None,
+        );
+    }
+    for one in objects.jobs.iter() {
+        add("Job", &one.metadata, None, None);
+    }
+    for one in objects.cron_jobs.iter() {
+        add("CronJob", &one.metadata, None, Some(one.spec.schedule.clone()));
+    }
+    for pod in objects.pods.sorted() {
         let entry = all.entry(owner(objects, pod));
         entry
             .or_insert_with_key(|owner| Workload { owner: owner.clone(), ..Workload::default() })
             .pods
-            .push(view(pod, &states));
+            .push(view(pod, &objects.states));
     }
-    let kinds = objects.controllers().map(|(kind, listing)| (kind, listing.access()));
-    let notices = notices([("Pod", objects.pods.access())].into_iter().chain(kinds));
+    let notices = notices([
+        ("Pod", objects.pods.access()),
+        ("Deployment", objects.deployments.access()),
+        ("StatefulSet", objects.stateful_sets.access()),
+        ("DaemonSet", objects.daemon_sets.access()),
+        ("Job", objects.jobs.access()),
+        ("CronJob", objects.cron_jobs.access()),
+    ]);
     WorkloadsView { workloads: all.into_values().collect(), notices }
 }
 
-/// The topmost controller of a pod. ReplicaSets are not watched: a Deployment names its own after itself and the hash.
-pub(super) fn owner(objects: &Objects, pod: &Pod) -> Owner {
-    let metadata = &pod.metadata;
-    let Some(direct) = controller(metadata) else { return named(metadata, "Pod", &pod.name_any()) };
-    let above = match direct.kind.as_str() {
-        "ReplicaSet" => {
-            let hash = pod.labels().get("pod-template-hash");
-            let name = hash.and_then(|hash| direct.name.strip_suffix(hash.as_str())?.strip_suffix('-'));
-            name.map(|name| ("Deployment", name))
-        }
-        "Job" => {
-            let job = objects.jobs.get(metadata.namespace.as_deref().unwrap_or_default(), &direct.name);
-            job.and_then(|job| cron_job_of(&job.metadata)).map(|name| ("CronJob", name))
-        }
-        _ => None,
-    };
-    let (kind, name) = above.unwrap_or((direct.kind.as_str(), direct.name.as_str()));
-    named(metadata, kind, name)
+pub(super) fn owner(objects: &Snapshot, pod: &Pod) -> Owner {
+    let own_name = pod.name_any();
+    let (kind, name) = objects.workload_of(pod).unwrap_or(("Pod", &own_name));
+    named(&pod.metadata, kind, name)
 }
 
 fn named(beside: &ObjectMeta, kind: &str, name: &str) -> Owner {
@@ -133,10 +141,6 @@ fn named(beside: &ObjectMeta, kind: &str, name: &str) -> Owner {
         name: name.to_owned(),
         kind: kind.to_owned(),
     }
-}
-
-fn cron_job_of(metadata: &ObjectMeta) -> Option<&str> {
-    controller(metadata).filter(|owner| owner.kind == "CronJob").map(|owner| owner.name.as_str())
 }
 
 fn health(pod: &Pod) -> (Health, &str) {
@@ -189,7 +193,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::objects::listing;
+    use crate::view::listing;
 
     fn owned(name: &str, kind: &str, owner: &str) -> Value {
         let owner = json!({"apiVersion": "v1", "kind": kind, "name": owner, "uid": "u", "controller": true});
@@ -198,20 +202,18 @@ mod tests {
 
     #[test]
     fn pods_stand_under_their_topmost_controller() {
-        let objects = Objects {
-            deployments: listing(json!([
-                {"metadata": {"name": "web"}, "spec": {"replicas": 2}},
-                {"metadata": {"name": "idle"}, "spec": {"replicas": 0}},
-            ])),
-            jobs: listing(json!([owned("backup-1", "CronJob", "backup")])),
-            pods: listing(json!([
-                owned("web-abc-1", "ReplicaSet", "web-abc"),
-                owned("backup-1-x", "Job", "backup-1"),
-                owned("plain-1", "ReplicaSet", "plain"),
-                {"metadata": {"name": "alone"}},
-            ])),
-            ..Objects::default()
-        };
+        let mut objects = Snapshot::default();
+        objects.deployments = listing(json!([
+            {"metadata": {"name": "web"}, "spec": {"replicas": 2}},
+            {"metadata": {"name": "idle"}, "spec": {"replicas": 0}},
+        ]));
+        objects.jobs = listing(json!([owned("backup-1", "CronJob", "backup")]));
+        objects.pods = listing(json!([
+            owned("web-abc-1", "ReplicaSet", "web-abc"),
+            owned("backup-1-x", "Job", "backup-1"),
+            owned("plain-1", "ReplicaSet", "plain"),
+            {"metadata": {"name": "alone"}},
+        ]));
         let all = workloads(&objects).workloads;
         let found: Vec<_> = all
             .iter()

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::containers;
+use litek8s_controllers::inspect::Snapshot;
+use litek8s_controllers::inspect::objects::{containers, port};
 use litek8s_crds::policy::{Port, Protocol};
 use litek8s_podspec::is_terminal;
-use litek8s_policy_compiler::{dns_addresses, pod_addresses};
+use litek8s_policy_compiler::pod_addresses;
 use serde::Serialize;
 
 use super::Question;
-use crate::objects::Objects;
 use crate::view::workloads::{Owner, owner};
 
 pub(super) const MAX_WORKLOADS: usize = 40;
@@ -64,13 +64,9 @@ pub(super) struct Selection {
     pub(super) namespaces: Vec<String>,
 }
 
-pub(super) fn dns_service(objects: &Objects) -> Option<&Service> {
-    objects.services.get("kube-system", "kube-dns")
-}
-
-pub(super) fn select(objects: &Objects, question: &Question) -> Selection {
+pub(super) fn select(objects: &Snapshot, question: &Question) -> Selection {
     let mut workloads: BTreeMap<Owner, &Pod> = BTreeMap::new();
-    for pod in objects.pods.iter().filter(|pod| is_selectable(pod)) {
+    for pod in objects.pods.sorted().filter(|pod| is_selectable(pod)) {
         workloads.entry(owner(objects, pod)).or_insert(pod);
     }
     let namespaces: BTreeSet<String> = workloads.keys().map(|owner| owner.namespace.clone()).collect();
@@ -89,7 +85,7 @@ pub(super) fn select(objects: &Objects, question: &Question) -> Selection {
         selection.pods.push(pod.clone());
     }
     let others = [
-        (Role::Dns, "DNS", dns_addresses(dns_service(objects)), DNS),
+        (Role::Dns, "DNS", objects.dns_addresses(), DNS),
         (Role::Outside, "outside", vec![question.outside], HTTPS),
     ];
     for (role, name, addresses, port) in others {
@@ -110,13 +106,12 @@ fn is_selectable(pod: &Pod) -> bool {
 }
 
 /// The ports that a pod declares; else those that the ingress rules of its namespace name; else that of HTTP.
-fn ports(objects: &Objects, pod: &Pod) -> Vec<Port> {
+fn ports(objects: &Snapshot, pod: &Pod) -> Vec<Port> {
     let declared = containers(pod).flat_map(|container| container.ports.iter().flatten());
     let mut found: BTreeSet<Port> =
         declared.filter_map(|one| port(one.protocol.as_deref(), one.container_port)).collect();
     if found.is_empty() {
-        let policies =
-            objects.policies.iter().filter(|policy| policy.metadata.namespace == pod.metadata.namespace);
+        let policies = objects.policies.in_namespace(&pod.namespace().unwrap_or_default());
         let rules = policies.filter_map(|policy| policy.spec.as_ref()?.ingress.as_ref()).flatten();
         for named in rules.flat_map(|rule| rule.ports.iter().flatten()) {
             if let Some(IntOrString::Int(number)) = &named.port {
@@ -125,8 +120,4 @@ fn ports(objects: &Objects, pod: &Pod) -> Vec<Port> {
         }
     }
     if found.is_empty() { vec![HTTP] } else { found.into_iter().take(MAX_PORTS).collect() }
-}
-
-fn port(protocol: Option<&str>, number: i32) -> Option<Port> {
-    Some(Port { protocol: Protocol::from_name(protocol.unwrap_or("TCP"))?, number: number.try_into().ok()? })
 }

@@ -1,9 +1,10 @@
 //! The matrix of a cluster that exists only as objects.
 
+use litek8s_controllers::inspect::{Update, request};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::objects::{Listing, Store, Update, listing};
+use crate::view::listing;
 
 fn pod(name: &str, host: usize) -> Value {
     let ports = json!([{"containerPort": 80}, {"containerPort": 9090}]);
@@ -13,18 +14,17 @@ fn pod(name: &str, host: usize) -> Value {
 }
 
 /// `web` accepts `client` on port 80.
-fn objects() -> Objects {
+fn objects() -> Snapshot {
     let rule =
         json!({"from": [{"podSelector": {"matchLabels": {"app": "client"}}}], "ports": [{"port": 80}]});
-    Objects {
-        pods: listing(json!([pod("client", 2), pod("web", 3)])),
-        policies: listing(json!([{"metadata": {"name": "web", "namespace": "shop"},
-            "spec": {"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [rule]}}])),
-        ..Objects::default()
-    }
+    let mut objects = Snapshot::default();
+    objects.pods = listing(json!([pod("client", 2), pod("web", 3)]));
+    objects.policies = listing(json!([{"metadata": {"name": "web", "namespace": "shop"},
+            "spec": {"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [rule]}}]));
+    objects
 }
 
-fn matrix(objects: &Objects, namespace: &str, port: &str) -> Matrix {
+fn matrix(objects: &Snapshot, namespace: &str, port: &str) -> Matrix {
     Input::gather(objects, &Question::parse(namespace, port, "").unwrap()).judge()
 }
 
@@ -57,12 +57,12 @@ fn a_chosen_port_replaces_the_declared_ones() {
 
 #[test]
 fn without_the_policies_nothing_is_called_allowed() {
-    let forbidden = Update::Listed(Access::Forbidden("no".into()), Vec::new());
-    let failed = Update::Failed("no".into());
-    for (update, access) in
-        [(forbidden, Access::Forbidden("no".into())), (failed, Access::Failed("no".into()))]
-    {
-        let mut objects = Objects { policies: Listing::default(), ..objects() };
+    let no = || request::Failure::new(None, "no");
+    let forbidden = Update::Listed(Access::Forbidden(no()), Vec::new());
+    let failed = Update::Failed(no());
+    for (update, access) in [(forbidden, Access::Forbidden(no())), (failed, Access::Failed(no()))] {
+        let mut objects = objects();
+        objects.policies.update(Update::Listed(Access::Loading, Vec::new()));
         objects.policies.update(update);
         let matrix = matrix(&objects, "", "");
         assert!(matrix.verdicts.is_empty());
@@ -73,7 +73,8 @@ fn without_the_policies_nothing_is_called_allowed() {
 #[test]
 fn workloads_over_the_limit_are_counted() {
     let pods = (0..endpoints::MAX_WORKLOADS + 2).map(|host| pod(&format!("p{host}"), host)).collect();
-    let objects = Objects { pods: listing(Value::Array(pods)), ..objects() };
+    let mut objects = objects();
+    objects.pods = listing(Value::Array(pods));
     assert_eq!(matrix(&objects, "", "").omitted, 2);
     let other = matrix(&objects, "other", "");
     assert_eq!((other.omitted, other.endpoints.len(), other.namespaces), (0, 0, vec!["shop".to_owned()]));
