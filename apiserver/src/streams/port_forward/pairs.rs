@@ -65,6 +65,8 @@ async fn connection(target: Target, error: Stream, data: Stream) {
         }
         Err(_) => pair.fail(&format!("{:?} is not a port", data.headers.get("port"))).await,
     }
+    // Also after a reset: client-go resets the data stream, and then keeps its local connection until this one ends.
+    pair.error.finish().await;
 }
 
 struct Pair {
@@ -79,7 +81,6 @@ impl Output for Pair {
 
     async fn finish(&mut self) {
         self.data.finish().await;
-        self.error.finish().await;
     }
 
     async fn fail(&mut self, why: &str) {

@@ -97,6 +97,41 @@ async fn the_websocket_around_spdy_answers_a_ping_and_a_close() {
     place.stop().await;
 }
 
+/// A `SYN_STREAM` of SPDY, with its headers in a stored block of deflate.
+fn open_stream(id: u32, kind: &str, port: u16) -> Message {
+    /// RFC 1950's header, which names SPDY's dictionary.
+    const ZLIB: &[u8] = &[0x78, 0x20, 0xe3, 0xc6, 0xa7, 0xc2];
+    let mut headers = 3_u32.to_be_bytes().to_vec();
+    for text in ["streamtype", kind, "requestid", "0", "port", &port.to_string()] {
+        headers.extend(u32::try_from(text.len()).unwrap().to_be_bytes());
+        headers.extend(text.bytes());
+    }
+    let length = u16::try_from(headers.len()).unwrap();
+    let start: &[u8] = if id == 1 { ZLIB } else { &[] };
+    let block = [start, &[0], &length.to_le_bytes(), &(!length).to_le_bytes(), &headers].concat();
+    let head = [0x8003_0001, u32::try_from(10 + block.len()).unwrap(), id, 0].map(u32::to_be_bytes).concat();
+    Message::binary([&head[..], &[0, 0], &block].concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_error_stream_ends_after_a_reset_of_the_data_stream() {
+    let place = Place::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let mut socket = websocket(&place, "portforward", "SPDY/3.1+portforward.k8s.io").await;
+    for (id, kind) in [(1, "error"), (3, "data")] {
+        socket.send(open_stream(id, kind, port)).await.unwrap();
+        assert_eq!(next(&mut socket).await[..4], [0x80, 3, 0, 2], "SYN_REPLY");
+    }
+    let _connection = listener.accept().await.unwrap();
+    let reset = [0x8003_0003, 8, 3, 5].map(u32::to_be_bytes).concat();
+    socket.send(Message::binary(reset)).await.unwrap();
+    let frame = tokio::time::timeout(std::time::Duration::from_secs(30), next(&mut socket)).await;
+    assert_eq!(frame.unwrap(), [0, 0, 0, 1, 1, 0, 0, 0], "FIN of stream 1");
+    drop(socket);
+    place.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn channels_of_a_websocket_forward_a_port_too() {
     let place = Place::start().await;
