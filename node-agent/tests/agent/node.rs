@@ -96,21 +96,14 @@ impl Place {
     }
 
     /// Records all changes of addresses, routes and rules until [`Changes::end`].
-    pub(crate) fn watch_kernel(&self) -> Changes {
+    pub(crate) fn watch_kernel(&self) -> Changes<'_> {
         let file = self.file("changes");
         let output = std::fs::File::create(&file).unwrap();
         let arguments = ["-t", "monitor", "address", "route", "rule"];
         let child = self.netns.command("ip").unwrap().args(arguments).stdout(output).spawn().unwrap();
-        let changes = Changes { child, file };
-        // Makes changes until the monitor reports one, since it takes a moment to start.
-        for number in 1..250 {
-            self.sh(&format!("ip addr add 127.9.9.{number}/32 dev lo"));
-            std::thread::sleep(Duration::from_millis(100));
-            if std::fs::read_to_string(&changes.file).unwrap().contains("127.9.9.") {
-                return changes;
-            }
-        }
-        panic!("ip monitor hears nothing");
+        let changes = Changes { place: self, child, file };
+        changes.await_marker("127.9.9.");
+        changes
     }
 
     /// Runs a shell command at the other end of the VIP network.
@@ -281,14 +274,28 @@ pub(crate) fn is_ready(api: &Api, vip: &str) -> bool {
 }
 
 /// The changes that [`Place::watch_kernel`] records.
-pub(crate) struct Changes {
+pub(crate) struct Changes<'a> {
+    place: &'a Place,
     child: std::process::Child,
     file: PathBuf,
 }
 
-impl Changes {
+impl Changes<'_> {
+    /// Adds addresses with this prefix until the monitor reports one. It then listens, and has written all earlier changes.
+    fn await_marker(&self, prefix: &str) {
+        for number in 1..250 {
+            self.place.sh(&format!("ip addr add {prefix}{number}/32 dev lo"));
+            std::thread::sleep(Duration::from_millis(100));
+            if std::fs::read_to_string(&self.file).unwrap().contains(prefix) {
+                return;
+            }
+        }
+        panic!("ip monitor hears nothing");
+    }
+
     /// Stops recording, and returns all changes.
     pub(crate) fn end(mut self) -> String {
+        self.await_marker("127.9.8.");
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         std::fs::read_to_string(&self.file).unwrap()
