@@ -1,7 +1,9 @@
 //! What scheduling needs of a Pod. The spec is kept only until the pod has a node.
 
+mod parse;
+
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaimTemplate, Pod, PodSpec, PodStatus, ResourceRequirements,
+    Container, PersistentVolumeClaimTemplate, PodSpec, PodStatus, ResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use litek8s_podspec::{self as podspec, CPU, HostPort, Labels, MEMORY, Resources};
@@ -9,6 +11,7 @@ use litek8s_podspec::{self as podspec, CPU, HostPort, Labels, MEMORY, Resources}
 use crate::affinity::Terms;
 use crate::object::non_empty;
 use crate::{Key, Kind, Reference, SCHEDULER_NAME};
+use parse::PartialPod;
 
 /// What a container without a request counts as in scores, so that such pods do not pile up on one node.
 const DEFAULT_REQUESTS: [(&str, i64); 2] = [(CPU, 100), (MEMORY, 200 << 20)];
@@ -47,6 +50,7 @@ pub(crate) struct ClaimUse {
 /// The rest of a pod that waits for a node.
 #[derive(Debug)]
 pub(crate) struct Pending {
+    /// Only the fields of [`parse`].
     pub(crate) spec: PodSpec,
     pub(crate) controller: Option<(Kind, Key)>,
     /// In seconds since 1970.
@@ -57,7 +61,8 @@ pub(crate) struct Pending {
 }
 
 impl PodInfo {
-    pub(crate) fn new(key: &Key, pod: Pod) -> Self {
+    pub(crate) fn new(key: &Key, pod: PartialPod) -> Self {
+        let pod = pod.into_api();
         let terminal = podspec::is_terminal(&pod);
         let (metadata, mut spec, status) =
             (pod.metadata, pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
