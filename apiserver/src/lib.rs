@@ -14,6 +14,7 @@ pub mod authorization;
 mod backends;
 pub mod bootstrap;
 mod certificates;
+mod coalescing;
 mod decoding;
 mod egress;
 pub mod endpoints;

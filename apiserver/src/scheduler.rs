@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::coalescing::Coalescing;
 use crate::decoding;
 use crate::options::ControllerOptions;
 use execute::Executor;
@@ -99,10 +100,10 @@ impl Session {
 
     /// Works until the store shuts down or the history has moved on.
     async fn follow(mut self, api: &Api) -> Result<(), Expired> {
-        let mut applied = api.replica.applied();
+        let mut applied = Coalescing::new(api.replica.applied());
         let (mut attempt, mut item) = (None, None);
         loop {
-            applied.borrow_and_update();
+            applied.mark_seen();
             if let Err(expired) = self.catch_up(&api.replica.view()) {
                 // The next list must show the bindings that are in flight, or their room would be given twice.
                 self.attempts.join_all().await;
@@ -119,8 +120,9 @@ impl Session {
             }
             self.start_tasks(now);
             let (due, started) = (self.next_due(), self.started);
+            let is_writing = !self.attempts.is_empty() || !self.items.is_empty();
             tokio::select! {
-                changed = applied.changed() => if changed.is_err() { return Ok(()) },
+                changed = applied.changed(is_writing) => if changed.is_err() { return Ok(()) },
                 Some(joined) = self.attempts.join_next() => attempt = unwind(joined),
                 Some(joined) = self.items.join_next() => item = unwind(joined),
                 () = async { match due {

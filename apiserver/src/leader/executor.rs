@@ -20,6 +20,7 @@ use super::throttle::Throttle;
 use super::work_queue::WorkQueue;
 use crate::api::Api;
 use crate::api::registry::Table;
+use crate::coalescing::Coalescing;
 
 /// How many keys of one controller are synced at a time.
 pub(super) const SLOTS: usize = 32;
@@ -37,7 +38,7 @@ pub(super) async fn run(
     controllers: Vec<Box<dyn Controller>>,
     over: CancellationToken,
 ) {
-    let (mut applied, mut contents) = (api.replica.applied(), api.aggregation.contents());
+    let (mut applied, mut contents) = (Coalescing::new(api.replica.applied()), api.aggregation.contents());
     let entries = controllers.into_iter().map(|controller| Entry::new(controller, &api)).collect();
     let shared = Shared { api, term, index: Index::default(), uids: Uids::default() };
     let mut executor = Executor { shared, entries, syncs: JoinSet::new(), last: None };
@@ -52,12 +53,12 @@ pub(super) async fn run(
     let Some(Ok(mut executor)) = over.run_until_cancelled(listing).await else { return };
     let (mut finished, mut backends_changed) = (Vec::new(), false);
     loop {
-        applied.borrow_and_update();
+        applied.mark_seen();
         finished.extend(std::iter::from_fn(|| executor.syncs.try_join_next()).flatten());
         let wait = executor.pass(std::mem::take(&mut finished), std::mem::take(&mut backends_changed));
         tokio::select! {
             () = over.cancelled() => break,
-            changed = applied.changed() => if changed.is_err() { break },
+            changed = applied.changed(!executor.syncs.is_empty()) => if changed.is_err() { break },
             Ok(()) = contents.changed() => backends_changed = true,
             Some(joined) = executor.syncs.join_next() => finished.extend(joined),
             () = sleep(wait) => {}
