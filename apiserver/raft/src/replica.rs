@@ -23,6 +23,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::BoxFuture;
 use litek8s_store::{GroupResource, Limits, Revision, View};
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tokio::sync::watch;
@@ -148,7 +149,7 @@ impl Replica {
         let raft = Seeded::scope(seed(&config), raft).await.map_err(failed)?;
         network.metrics.get_or_init(|| raft.metrics());
         let (sender, leadership) = watch::channel(Leadership::default());
-        let observer = spawn(observe(raft.metrics(), sender));
+        let observer = spawn(observe(raft.metrics(), raft.server_metrics(), sender));
         let replica = Self {
             inner: Arc::new(Inner {
                 raft,
@@ -451,6 +452,7 @@ impl Replica {
 /// entries.
 async fn observe(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
+    mut server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     leadership: watch::Sender<Leadership>,
 ) {
     loop {
@@ -469,6 +471,11 @@ async fn observe(
             *present = now;
             changed
         });
+        // `metrics` changes several times for each write. The end of a leadership shows in `server` first.
+        let leads = |seen: &RaftServerMetrics<TypeConfig>| {
+            seen.state == ServerState::Leader && seen.vote.leader_id.term == now.term
+        };
+        while now.leader && leads(&server.borrow_watched()) && server.changed().await.is_ok() {}
         if metrics.changed().await.is_err() {
             break;
         }

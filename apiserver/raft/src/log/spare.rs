@@ -9,6 +9,9 @@ use crate::disk::{Disk, DiskFile, is_full};
 
 /// The segment is filled in pieces of this many bytes.
 pub(super) const INSTALMENT: usize = 1 << 20;
+/// The most bytes of one write. The page cache makes folios as large as the write that fills them, and each later
+/// append and sync would walk all blocks of its folio.
+const MAX_WRITE: usize = 32 << 10;
 const FILE: &str = "spare.tmp";
 
 /// A file that becomes a segment.
@@ -32,10 +35,13 @@ impl Spare {
     }
 
     fn grow(&mut self, size: usize) -> io::Result<()> {
-        let piece = INSTALMENT.min(size.saturating_sub(self.filled));
-        if piece > 0 {
-            self.file.write_at(self.filled as u64, &vec![0; piece])?;
-            (self.filled, self.synced) = (self.filled + piece, false);
+        let end = size.min(self.filled + INSTALMENT);
+        if end > self.filled {
+            let zeros = vec![0; MAX_WRITE];
+            for offset in (self.filled..end).step_by(MAX_WRITE) {
+                self.file.write_at(offset as u64, &zeros[..MAX_WRITE.min(end - offset)])?;
+            }
+            (self.filled, self.synced) = (end, false);
         }
         Ok(())
     }
