@@ -1,7 +1,9 @@
 //! How all checks and views read a name, a condition or the state of a pod. Pure.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Event, Node, NodeCondition, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerStatus, Event, Node, NodeCondition, Pod, PodCondition, Service, ServicePort,
+};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -124,6 +126,11 @@ pub fn last_seen(event: &Event) -> Option<Timestamp> {
 /// A port as the API's objects give it.
 pub fn port(protocol: Option<&str>, number: i32) -> Option<Port> {
     Some(Port { protocol: Protocol::from_name(protocol.unwrap_or("TCP"))?, number: number.try_into().ok()? })
+}
+
+/// A Service's ports.
+pub fn ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
+    service.spec.iter().flat_map(|spec| spec.ports.iter().flatten())
 }
 
 /// Whether an endpoint gets new connections.

@@ -106,6 +106,11 @@ fn refusal(status: StatusCode, body: &str) -> Failure {
     Failure::new(Some(status.as_u16()), message.map_or_else(|| status.to_string(), str::to_owned))
 }
 
+/// The server's `gitVersion`.
+pub async fn version(client: &Client) -> Result<String, Failure> {
+    Ok(json::<k8s_openapi::apimachinery::pkg::version::Info>(client, "/version").await?.git_version)
+}
+
 /// Like [`text`], decoded.
 pub async fn json<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
     let unreadable =

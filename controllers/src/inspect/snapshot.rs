@@ -192,11 +192,16 @@ impl Snapshot {
         top.or(Some((kind, name)))
     }
 
+    /// The pods that have not finished.
+    pub fn active_pods(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().filter(|pod| !litek8s_podspec::is_terminal(pod))
+    }
+
     /// The unfinished pods that are selected to forward for a gateway.
     pub fn gateway_pods(&self, gateway: &VipGateway) -> Vec<&Pod> {
         let forwards =
             |pod: &&Pod| gateway.spec.is_gateway_pod(&pod.namespace().unwrap_or_default(), pod.labels());
-        self.pods.iter().filter(|pod| !litek8s_podspec::is_terminal(pod)).filter(forwards).collect()
+        self.active_pods().filter(forwards).collect()
     }
 
     pub(super) fn api_vips(&self) -> impl Iterator<Item = &ApiVip> {

@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::title;
+use litek8s_controllers::inspect::objects::{ports, title};
 
-use crate::services::ports;
 use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 pub(crate) use controllers::Controllers;
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{key, service_of, title};
-use litek8s_podspec::is_terminal;
 
 use crate::dns::KUBE_DNS;
 use crate::services::{finding, has_cluster_ip, is_alias, is_external, selected, served};
@@ -101,7 +100,7 @@ impl<'a> Check<'a> {
 
     fn selector_fix(&self, service: &Service, selector: &BTreeMap<String, String>) -> String {
         let pods = &self.cluster.pods;
-        if let Some(pod) = pods.iter().find(|pod| !is_terminal(pod) && selects(service, pod.labels())) {
+        if let Some(pod) = self.cluster.active_pods().find(|pod| selects(service, pod.labels())) {
             return format!("{} has them: create the Service in that namespace", title(pod));
         }
         let lacking = pods.in_namespace(&service.namespace().unwrap_or_default()).map(|pod| {

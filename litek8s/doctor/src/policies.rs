@@ -9,14 +9,14 @@ use k8s_openapi::api::networking::v1::{
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{service_of, title};
+use litek8s_controllers::inspect::objects::{ports, service_of, title};
 use litek8s_crds::policy::{Port, Protocol};
 use litek8s_podspec::matches_labels;
 use litek8s_policy_compiler::model::{Connection, Model, Reason};
 use litek8s_policy_compiler::{Cluster, dns_addresses, pod_addresses};
 
 use crate::ingresses::{self, Controllers};
-use crate::services::{has_cluster_ip, ports, selected, target_port};
+use crate::services::{self, has_cluster_ip, selected, target_port};
 use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 
 const DNS: Port = Port { protocol: Protocol::Udp, number: 53 };
@@ -95,10 +95,7 @@ fn controller_denied(
         "allow {rule} the namespace with the label kubernetes.io/metadata.name={}",
         peer.namespace()?
     );
-    Some(
-        Finding::new(Severity::Warning, Area::Services, title(service), "ControllerNotAdmitted", message)
-            .with_cure(cure),
-    )
+    Some(services::finding(Severity::Warning, service, "ControllerNotAdmitted", message).with_cure(cure))
 }
 
 /// One finding for each policy.
@@ -160,10 +157,7 @@ fn shut_out(cluster: &Snapshot, model: &Model<'_>, service: &Service) -> Option<
         closed.join(" or ")
     );
     let cure = "add an ingress rule for that port; a policy names the pod's port, not the Service's";
-    Some(
-        Finding::new(Severity::Warning, Area::Services, title(service), "PortNotAdmitted", message)
-            .with_cure(cure),
-    )
+    Some(services::finding(Severity::Warning, service, "PortNotAdmitted", message).with_cure(cure))
 }
 
 fn may_admit(rule: &NetworkPolicyIngressRule, protocol: &str, number: i32) -> bool {

@@ -1,14 +1,13 @@
 //! The nodes' container runtimes, and the pods that do not run. A single pod is only a warning: the cluster may be well
 //! and the pod wrong. Pure.
 
-mod pods;
+pub(crate) mod pods;
 mod waiting;
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_controllers::inspect::objects::{controller, is_pod_ready, node_condition};
-use litek8s_podspec::is_terminal;
 
 use crate::events::Warnings;
 use crate::nodes::of_condition;
@@ -32,7 +31,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         report.summarize(Area::Runtime, format!("ready on {running} of {} nodes", nodes.len()));
     }
     let Some(pods) = report.need(&cluster.pods, Area::Runtime, "pods") else { return };
-    let active: Vec<&Pod> = pods.iter().filter(|pod| !is_terminal(pod)).collect();
+    let active: Vec<&Pod> = cluster.active_pods().collect();
     let ready =
         active.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()).count();
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));

@@ -17,12 +17,6 @@ pub(crate) struct Servers {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Version {
-    git_version: String,
-}
-
-#[derive(Deserialize)]
 struct Certificates {
     rotating: bool,
     rows: Vec<Certificate>,
@@ -36,12 +30,6 @@ struct Certificate {
     expires_soon: bool,
 }
 
-impl Servers {
-    pub(crate) fn is_litek8s(&self) -> bool {
-        is_litek8s(&self.version)
-    }
-}
-
 /// Whether a server or a node with this version is ours.
 pub(crate) fn is_litek8s(version: &str) -> bool {
     version.contains("litek8s")
@@ -49,7 +37,7 @@ pub(crate) fn is_litek8s(version: &str) -> bool {
 
 /// The server's version; without one, the finding that ends the diagnosis.
 pub(crate) async fn version(client: &Client) -> Result<String, Box<Finding>> {
-    let version = request::json::<Version>(client, "/version").await.map_err(|failure| {
+    request::version(client).await.map_err(|failure| {
         let (reason, cure) = match failure.is_forbidden() {
             true => ("Unauthorized", "the kubeconfig's credentials are refused: get a new one from a server"),
             false => (
@@ -58,8 +46,7 @@ pub(crate) async fn version(client: &Client) -> Result<String, Box<Finding>> {
             ),
         };
         Box::new(finding(Severity::Error, "the API", reason, failure.message).with_cure(cure))
-    });
-    Ok(version?.git_version)
+    })
 }
 
 pub(crate) async fn observe(client: &Client, version: String, mode: Mode) -> Servers {
@@ -97,7 +84,7 @@ pub(crate) fn check(servers: &Servers, cluster: &Snapshot, report: &mut Report) 
         }
         Err(failure) => report.add(failure.unchecked(Area::Servers, "the server's health")),
     }
-    match cluster.members.as_ref().filter(|_| servers.is_litek8s()) {
+    match cluster.members.as_ref().filter(|_| is_litek8s(&servers.version)) {
         Some(Ok(members)) => {
             report.summarize(Area::Servers, members.summary());
             report.findings.extend(members.findings());

@@ -9,9 +9,11 @@ use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{is_endpoint_ready, is_pod_ready, key, service_of, title};
+use litek8s_controllers::inspect::objects::{
+    is_endpoint_ready, is_pod_ready, key, port, ports, service_of, title,
+};
 use litek8s_controllers::inspect::{Listed, Reported};
-use litek8s_crds::policy::{Port, Protocol};
+use litek8s_crds::policy::Port;
 use litek8s_crds::{client_address, names};
 use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::named_ports;
@@ -27,15 +29,11 @@ pub(crate) fn served(slices: &Listed<EndpointSlice>) -> BTreeSet<String> {
         .collect()
 }
 
-pub(crate) fn ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
-    service.spec.iter().flat_map(|spec| spec.ports.iter().flatten())
-}
-
 /// Where a Service's port leads on one pod.
-pub(crate) fn target_port(port: &ServicePort, pod: &Pod) -> Option<Port> {
-    let protocol = Protocol::from_name(port.protocol.as_deref().unwrap_or("TCP"))?;
-    match port.target_port.as_ref()? {
-        IntOrString::Int(number) => Some(Port { protocol, number: u16::try_from(*number).ok()? }),
+pub(crate) fn target_port(entry: &ServicePort, pod: &Pod) -> Option<Port> {
+    let protocol = port(entry.protocol.as_deref(), entry.port)?.protocol;
+    match entry.target_port.as_ref()? {
+        IntOrString::Int(number) => port(entry.protocol.as_deref(), *number),
         IntOrString::String(name) => named_ports(pod)
             .into_iter()
             .find_map(|(own, port)| (own == *name && port.protocol == protocol).then_some(port)),

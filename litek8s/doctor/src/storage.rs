@@ -8,8 +8,9 @@ use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::Listed;
 use litek8s_controllers::inspect::objects::key;
-use litek8s_podspec::{claim_name, is_terminal};
+use litek8s_podspec::claim_name;
 
+use crate::runtime::pods;
 use crate::servers::is_litek8s;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
@@ -26,11 +27,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     if let Some(attachments) = report.need(&cluster.attachments, Area::Runtime, "the volumes' attachments") {
         report.findings.extend(attachments.iter().filter_map(failed_attachment));
     }
-    report.findings.extend(active_pods(cluster).find_map(|pod| longhorn_without_root(cluster, pod)));
-}
-
-fn active_pods(cluster: &Snapshot) -> impl Iterator<Item = &Pod> {
-    cluster.pods.iter().filter(|pod| !is_terminal(pod))
+    report.findings.extend(cluster.active_pods().find_map(|pod| longhorn_without_root(cluster, pod)));
 }
 
 /// One finding for each driver that is missing on a ready node whose pods need it.
@@ -40,7 +37,7 @@ fn unregistered_drivers(cluster: &Snapshot, csi_nodes: &Listed<CSINode>) -> Vec<
     let is_old =
         |pod: &&Pod| pod.creation_timestamp().is_some_and(|time| cluster.now.duration_since(time.0) > GRACE);
     let mut needed: BTreeMap<(&str, &str), BTreeSet<String>> = BTreeMap::new();
-    for pod in active_pods(cluster).filter(is_old) {
+    for pod in cluster.active_pods().filter(is_old) {
         let Some(spec) = &pod.spec else { continue };
         let Some(node) = spec.node_name.as_deref().filter(|node| ready.contains(*node)) else { continue };
         for volume in spec.volumes.iter().flatten() {
@@ -119,11 +116,7 @@ fn longhorn_without_root(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
          deployment/{LONGHORN_DEPLOYER} KUBELET_ROOT_DIR={KUBELET_ROOT}`",
         pod.namespace()?
     );
-    let object = format!("Pod {}", key(pod));
-    Some(
-        Finding::new(Severity::Warning, Area::Runtime, object, "KubeletRootDirUnset", message)
-            .with_cure(cure),
-    )
+    Some(pods::finding(pod, "KubeletRootDirUnset", message, cure))
 }
 
 /// Whether the directory is given, or may be by a ConfigMap or Secret.

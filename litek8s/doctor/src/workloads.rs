@@ -142,21 +142,19 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
             .or_else(|| failed::replaced_again(workload, cluster.now));
         report.findings.extend(found.or_else(|| degraded(cluster, workload, &failing)));
         if workload.wanted == 0 && workload.template.is_some() {
-            report.chain_only.push(idle(
-                &workload.title,
-                "it wants no pod",
-                "scale it up, or let it fit a node",
-            ));
+            let cure = "scale it up, or let it fit a node";
+            report.chain_only.push(warning(&workload.title, "NoPodWanted", "it wants no pod", cure));
         }
     }
     failed::check_jobs(cluster, &all, report);
     for cron_job in cluster.cron_jobs.iter().filter(|one| one.spec.suspend == Some(true)) {
-        report.chain_only.push(idle(&title(cron_job), "it is suspended", "set suspend: false"));
+        let cure = "set suspend: false";
+        report.chain_only.push(warning(&title(cron_job), "NoPodWanted", "it is suspended", cure));
     }
 }
 
-fn idle(object: &str, message: &str, cure: &str) -> Finding {
-    Finding::new(Severity::Warning, Area::Runtime, object, "NoPodWanted", message).with_cure(cure)
+fn warning(object: &str, reason: &str, message: &str, cure: &str) -> Finding {
+    Finding::new(Severity::Warning, Area::Runtime, object, reason, message).with_cure(cure)
 }
 
 fn refused(workload: &Workload<'_>, warnings: &Warnings<'_>) -> Option<Finding> {
@@ -167,27 +165,15 @@ fn refused(workload: &Workload<'_>, warnings: &Warnings<'_>) -> Option<Finding> 
         .filter(|_| workload.pods.len() < workload.wanted);
     let message = workload.refusal.or(event.map(|(_, message)| message))?;
     let cure = fix_for(message, &CREATION_FIXES).unwrap_or("correct its pod template");
-    Some(
-        Finding::new(Severity::Warning, Area::Runtime, &workload.title, "FailedCreate", message)
-            .with_cure(cure),
-    )
+    Some(warning(&workload.title, "FailedCreate", message, cure))
 }
 
 /// Its pods are deleted and made again before they are old enough for a finding of their own.
 fn unknown_node(cluster: &Snapshot, workload: &Workload<'_>) -> Option<Finding> {
     let node = workload.template?.spec.as_ref()?.node_name.as_deref().filter(|node| !node.is_empty())?;
-    (workload.wanted > 0 && cluster.nodes.complete().is_ok() && cluster.nodes.named("", node).is_none()).then(
-        || {
-            Finding::new(
-                Severity::Warning,
-                Area::Runtime,
-                &workload.title,
-                "NotScheduled",
-                format!("there is no Node {node}"),
-            )
-            .with_cure("compare its nodeName with `kubectl get nodes`")
-        },
-    )
+    let cure = "compare its nodeName with `kubectl get nodes`";
+    (workload.wanted > 0 && cluster.nodes.complete().is_ok() && cluster.nodes.named("", node).is_none())
+        .then(|| warning(&workload.title, "NotScheduled", &format!("there is no Node {node}"), cure))
 }
 
 /// Only ever an effect: a workload whose pods are just starting is well.
@@ -196,10 +182,7 @@ fn degraded(cluster: &Snapshot, workload: &Workload<'_>, failing: &BTreeSet<Stri
     let ready =
         workload.pods.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none());
     let message = format!("{} of {} pods are ready", ready.count(), workload.wanted.max(workload.pods.len()));
-    Some(
-        Finding::new(Severity::Warning, Area::Runtime, &workload.title, "PodsFail", message)
-            .following([cause]),
-    )
+    Some(warning(&workload.title, "PodsFail", &message, "").following([cause]))
 }
 
 /// The message of a condition that is true.

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use kube::Client;
 use litek8s_client::transport;
 use litek8s_controllers::inspect::request;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::Options;
 
@@ -20,12 +20,6 @@ pub(crate) struct Target {
     pub(crate) namespace: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Version {
-    git_version: String,
-}
-
 pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
     let (context, mut config) =
         litek8s_cli::named_config(options.kubeconfig.as_deref(), options.context.as_deref()).await?;
@@ -36,8 +30,8 @@ pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
     let url = &config.cluster_url;
     let server = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
     let client = transport::client(config)?;
-    let version = match request::text(&client, "/version").await {
-        Ok(body) => serde_json::from_str::<Version>(&body).unwrap_or_default().git_version,
+    let version = match request::version(&client).await {
+        Ok(version) => version,
         Err(failure) if failure.code == Some(403) => String::new(),
         Err(failure) => {
             let message = format!("failed to reach {server} of context {context:?}: {failure}");

@@ -22,8 +22,6 @@ use tokio::task::JoinSet;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
-use crate::reply;
-
 /// How often a kind is tried again that is forbidden or absent, or listed if it may not be watched.
 const POLL: Duration = Duration::from_secs(10);
 /// The server ends a watch after this many seconds, before the client's read timeout would.
@@ -183,15 +181,12 @@ fn ending(error: watcher::Error) -> Ending {
             return Ending::Failed(Failure::new(None, "the list has no resourceVersion"));
         }
     };
-    let kube::Error::Api(status) = error else {
-        return Ending::Failed(Failure::new(None, reply::Failure::unavailable(error).message));
-    };
-    let failure = Failure::new(Some(status.code), &status.message);
-    match status.code {
-        403 if listing => Ending::ListForbidden(failure),
-        403 => Ending::WatchForbidden,
-        404 => Ending::Absent,
-        410 => Ending::Expired,
+    let failure = Failure::from(anyhow::Error::from(error));
+    match failure.code {
+        Some(403) if listing => Ending::ListForbidden(failure),
+        Some(403) => Ending::WatchForbidden,
+        Some(404) => Ending::Absent,
+        Some(410) => Ending::Expired,
         _ => Ending::Failed(failure),
     }
 }

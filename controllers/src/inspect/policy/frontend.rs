@@ -15,7 +15,7 @@ use super::flow::{Flow, Party, of_family};
 use super::port::WantedPort;
 use crate::cidr;
 use crate::inspect::network::entry_nodes;
-use crate::inspect::objects::{is_endpoint_ready, key, port, service_of, users};
+use crate::inspect::objects::{self, is_endpoint_ready, key, port, service_of, users};
 use crate::inspect::snapshot::Snapshot;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -244,8 +244,7 @@ impl<'a> Frontend<'a> {
 }
 
 fn ports(service: &Service) -> impl Iterator<Item = (&ServicePort, Port)> {
-    let entries = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    entries.filter_map(|entry| Some((entry, port(entry.protocol.as_deref(), entry.port)?)))
+    objects::ports(service).filter_map(|entry| Some((entry, port(entry.protocol.as_deref(), entry.port)?)))
 }
 
 /// Where a port of a Service leads.

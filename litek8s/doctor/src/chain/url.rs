@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use http::Uri;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressServiceBackend};
-use litek8s_controllers::inspect::objects::title;
+use litek8s_controllers::inspect::objects::{ports, title};
 use litek8s_crds::policy::{Port, Protocol};
 
 use super::require;
@@ -50,7 +50,7 @@ pub(super) fn entry<'a>(cluster: &'a Snapshot, namespace: &str, text: &str) -> a
 
 /// A name without a cluster IP leads to every port.
 fn require_port(service: &Service, number: u16) -> anyhow::Result<()> {
-    let offered = Vec::from_iter(services::ports(service).map(|port| port.port.to_string()));
+    let offered = Vec::from_iter(ports(service).map(|port| port.port.to_string()));
     ensure!(
         !services::has_cluster_ip(service) || offered.contains(&number.to_string()),
         "{} has no port {number}: connect to {}",

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use litek8s_controllers::inspect::Listed;
+use litek8s_controllers::inspect::objects::ports;
 use litek8s_crds::{ProbeFailure, VipAddress, VipService};
 use tokio::net::TcpStream;
 
@@ -52,9 +53,8 @@ fn targets(address: &VipAddress, user: &VipService, services: &Listed<Service>) 
     let spec = &address.spec;
     let name = format!("{}/{}", user.namespace, user.name);
     let vip = spec.virtual_cidr.parse::<IpNet>().ok();
-    let service = services.named(&user.namespace, &user.name).and_then(|service| service.spec.as_ref());
-    let ports = service.into_iter().flat_map(|service| service.ports.iter().flatten());
-    let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
+    let all = services.named(&user.namespace, &user.name).into_iter().flat_map(ports);
+    let tcp = all.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
     let target = |port: i32| {
         let address = SocketAddr::new(vip?.addr(), u16::try_from(port).ok()?);
         Some(Target {

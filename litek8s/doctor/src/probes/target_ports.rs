@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{containers, controller, key, title};
+use litek8s_controllers::inspect::objects::{containers, controller, key, ports, title};
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 use litek8s_policy_compiler::pod_addresses;
 
 use super::Answer;
-use crate::services::{ports, selected};
+use crate::services::{self, selected};
 use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 
 pub(super) fn check(cluster: &Snapshot, answers: &[Answer], mode: Mode, report: &mut Report) {
@@ -42,10 +42,7 @@ fn not_probed(service: &Service, is_probed: bool, mode: Mode) -> Option<Finding>
         true => format!("`litek8s doctor -n {} svc/{}`", service.namespace()?, service.name_any()),
         false => "try it from a pod".to_owned(),
     };
-    Some(
-        Finding::new(Severity::Unchecked, Area::Services, title(service), "PortNotChecked", message)
-            .with_cure(cure),
-    )
+    Some(services::finding(Severity::Unchecked, service, "PortNotChecked", message).with_cure(cure))
 }
 
 /// `probes` are those of one port of one Service.

@@ -57,7 +57,7 @@ const START_FIXES: [(&str, &str); 5] = [
 ];
 const COMMAND_FIX: &str = "correct its command, which must be a program of the image";
 
-pub(super) fn finding(
+pub(crate) fn finding(
     pod: &Pod,
     reason: &str,
     message: impl Into<String>,

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{container_statuses, pod_state, title};
 
-use super::{Workload, cron_job, job_condition};
+use super::{Workload, cron_job, job_condition, warning};
 use crate::events::fix_for;
-use crate::{Area, Finding, Report, Severity, Snapshot};
+use crate::{Finding, Report, Snapshot};
 
 /// How long after its creation a failed replica counts.
 const RECENT: SignedDuration = SignedDuration::from_mins(10);
@@ -53,10 +53,7 @@ pub(super) fn replaced_again(workload: &Workload<'_>, now: Timestamp) -> Option<
     let [_, .., (cure, ending)] = &causes[..] else { return None };
     let message =
         format!("{} of its pods have failed within {} minutes; {ending}", causes.len(), RECENT.as_mins());
-    Some(
-        Finding::new(Severity::Warning, Area::Runtime, &workload.title, "PodFailed", message)
-            .with_cure(*cure),
-    )
+    Some(warning(&workload.title, "PodFailed", &message, cure))
 }
 
 /// The failed Jobs of a CronJob are one finding, and none once a later one has succeeded.
@@ -68,9 +65,6 @@ pub(super) fn check_jobs(cluster: &Snapshot, workloads: &[Workload<'_>], report:
     let mut failed =
         Vec::from_iter(cluster.jobs.iter().filter_map(|job| Some((job, job_condition(job, "Failed")?))));
     failed.sort_by_key(|(job, _)| Reverse(created(*job)));
-    let warning = |object: String, message: String| {
-        Finding::new(Severity::Warning, Area::Runtime, object, "JobFailed", message)
-    };
     let mut newest = BTreeMap::<String, String>::new();
     for (job, message) in failed {
         let owner = cron_job(cluster, &job.metadata);
@@ -85,10 +79,11 @@ pub(super) fn check_jobs(cluster: &Snapshot, workloads: &[Workload<'_>], report:
         let cure =
             format!("{}; then delete the Job and run it again", fix_for(&evidence, &FIXES).unwrap_or(&logs));
         let cause = owner.map(|owner| newest.entry(title(owner)).or_insert_with(|| title(job)).clone());
-        report.add(warning(title(job), format!("{message}{evidence}")).with_cure(cure).following(cause));
+        report
+            .add(warning(&title(job), "JobFailed", &format!("{message}{evidence}"), &cure).following(cause));
     }
     for (owner, job) in newest {
-        report.add(warning(owner, "no later run has succeeded".to_owned()).following([job]));
+        report.add(warning(&owner, "JobFailed", "no later run has succeeded", "").following([job]));
     }
 }
 

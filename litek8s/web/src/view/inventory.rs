@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
-use litek8s_controllers::inspect::objects::title;
+use litek8s_controllers::inspect::objects::{ports, title};
 use litek8s_controllers::inspect::{Finding, Severity, Snapshot};
 use serde::Serialize;
 
@@ -99,7 +99,7 @@ fn service(service: &Service) -> Entrance {
     let own = service.spec.iter().flat_map(|spec| {
         spec.external_ips.iter().chain(&spec.cluster_ips).flatten().chain(&spec.external_name)
     });
-    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).map(|port| {
+    let ports = ports(service).map(|port| {
         let node_port = port.node_port.map(|number| format!(":{number}")).unwrap_or_default();
         format!("{}{node_port}/{}", port.port, port.protocol.as_deref().unwrap_or("TCP"))
     });

@@ -7,7 +7,6 @@ use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::nat;
 use litek8s_controllers::inspect::{Access, NodeState, NodeStates, Snapshot};
 use litek8s_crds::{names, relays};
-use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
 
@@ -36,8 +35,7 @@ pub(super) struct NodeView {
 
 pub(super) fn nodes(objects: &Snapshot) -> Vec<NodeView> {
     let mut pods: BTreeMap<&str, usize> = BTreeMap::new();
-    let running = objects.pods.iter().filter(|pod| !is_terminal(pod));
-    for node in running.filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()) {
+    for node in objects.active_pods().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()) {
         *pods.entry(node).or_default() += 1;
     }
     let counted = objects.pods.access() == Access::Complete;
