@@ -3,6 +3,7 @@
     release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME
     release_fixture.py check                fails if the source has a format version that no fixture has
 
+It needs PYTHONPATH=compat.
 The tests are in compat/tests/e2e/releases.rs. A fixture holds no private key and no token.
 """
 
@@ -11,15 +12,15 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent
+from harness.programs import BUSYBOX, KUBECTL, ROOT, run
+from harness.waiting import wait_for
+
 RELEASES = ROOT / "compat/releases"
 # The files whose `const VERSION` is written to a disk or sent to another server.
 FORMATS = {
@@ -52,21 +53,9 @@ UNTOUCHED = {"ConfigMap", "Secret", "Kettle", "Role", "RoleBinding", "ClusterRol
 Object = dict[str, Any]
 
 
-def run(*line: str | Path, stdin: str = "") -> str:
-    return subprocess.run(line, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
-
-
 def kubectl(line: str, stdin: str = "") -> str:
     flags = ["--kubeconfig", str(CLUSTER / "kubeconfig"), "--cache-dir", "/run/kubectl", "--namespace", "kept"]
-    return run(ROOT / ".tools/bin/kubectl", *flags, *line.split(), stdin=stdin)
-
-
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 120
-    while not condition():
-        if time.monotonic() > deadline:
-            sys.exit(f"timed out waiting for {what}")
-        time.sleep(0.2)
+    return run(KUBECTL, *flags, *line.split(), stdin=stdin)
 
 
 def format_versions() -> Iterator[str]:
@@ -187,7 +176,7 @@ def store_pod(binary: Path, out: Path) -> None:
     run(binary, "dev", "up", "--nodes", "2")
     try:
         kubectl("cordon node-2")
-        run(binary, "dev", "load", ROOT / ".tools/images/busybox.tar")
+        run(binary, "dev", "load", BUSYBOX)
         kubectl("apply --server-side --filename -", (RELEASES / "pod.yaml").read_text())
         kubectl("wait --for condition=Ready --timeout 120s pod/running")
         uid = kubectl("get pod running --output jsonpath={.metadata.uid}")

@@ -36,7 +36,7 @@ check "shell scripts parse" bash -c 'for f in scripts/*.sh .ci/run; do bash -n "
 check "make dist and install.sh" python3 scripts/test_dist.py
 check "Python: ruff and mypy" scripts/lint-python.sh
 check "types of the page" node .tools/web/node_modules/typescript/bin/tsc -p litek8s/web
-check "a fixture for every format version" python3 scripts/release_fixture.py check
+check "a fixture for every format version" env PYTHONPATH=compat python3 -B scripts/release_fixture.py check
 if [ "${1:-}" != --no-compile ]; then
     check "generated manifests" cargo test --quiet --locked --workspace --test manifests
     check "clippy" cargo clippy --quiet --locked --workspace --all-targets --keep-going -- -D warnings

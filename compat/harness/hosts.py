@@ -27,8 +27,9 @@ def leave_network() -> None:
     run("ip", "link", "set", "lo", "up")
 
 
-def enter(network: Path) -> None:
-    with network.open("rb") as target:
+def enter(network: Word) -> None:
+    """Moves the calling thread."""
+    with open(network, "rb") as target:
         checked(ctypes.CDLL(None, use_errno=True).setns(target.fileno(), CLONE_NEWNET))
 
 

@@ -1,8 +1,9 @@
-"""HTTP and DNS between network namespaces: single requests, a stream of them, and servers that record them."""
+"""HTTP, DNS and SCTP between network namespaces: single requests, a stream of them, and servers that record them."""
 
 import contextlib
 import socket
 import socketserver
+import struct
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -116,3 +117,21 @@ def in_background(server: socketserver.BaseServer) -> Iterator[None]:
             yield
         finally:
             server.shutdown()
+
+
+def crc32c_entry(crc: int) -> int:
+    for _ in range(8):
+        crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    return crc
+
+
+CRC32C = [crc32c_entry(byte) for byte in range(256)]
+
+
+def sctp_init(source: int, port: int, token: bytes) -> bytes:
+    """An INIT chunk whose last field is the token, so that the kernel needs no SCTP sockets (RFC 9260)."""
+    packet = struct.pack("!HHII BBH IIHH", source, port, 0, 0, 1, 0, 20, 1, 65535, 1, 1) + token
+    crc = 0xFFFFFFFF
+    for byte in packet:
+        crc = crc >> 8 ^ CRC32C[(crc ^ byte) & 0xFF]
+    return packet[:8] + struct.pack("<I", crc ^ 0xFFFFFFFF) + packet[12:]

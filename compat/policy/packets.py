@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.hosts import inside
+from harness.traffic import sctp_init
 
 SCTP = 132
 KINDS = {"TCP": (socket.SOCK_STREAM, 0), "UDP": (socket.SOCK_DGRAM, 0), "SCTP": (socket.SOCK_RAW, SCTP)}
@@ -24,24 +25,6 @@ class Flow(NamedTuple):
     protocol: str
     address: str
     port: int
-
-
-def crc32c_entry(crc: int) -> int:
-    for _ in range(8):
-        crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
-    return crc
-
-
-CRC32C = [crc32c_entry(byte) for byte in range(256)]
-
-
-def sctp_init(source: int, port: int, token: bytes) -> bytes:
-    """An INIT chunk whose last field is the token, so that the kernel needs no SCTP sockets (RFC 9260)."""
-    packet = struct.pack("!HHII BBH IIHH", source, port, 0, 0, 1, 0, 20, 1, 65535, 1, 1) + token
-    crc = 0xFFFFFFFF
-    for byte in packet:
-        crc = crc >> 8 ^ CRC32C[(crc ^ byte) & 0xFF]
-    return packet[:8] + struct.pack("<I", crc ^ 0xFFFFFFFF) + packet[12:]
 
 
 class Host:

@@ -96,7 +96,8 @@ pub(super) struct Network<'a> {
 impl<'a> Network<'a> {
     pub(super) fn new(cluster: &'a Cluster) -> Result<Self> {
         let mut python = Command::new("python3");
-        python.args(["-c", include_str!("probe.py")]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        python.env("PYTHONPATH", env!("CARGO_MANIFEST_DIR"));
+        python.args(["-Bc", include_str!("probe.py")]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = python.spawn().context("start python3")?;
         let answers = BufReader::new(child.stdout.take().context("no output")?);
         let network = Self { cluster, endpoints: RefCell::default(), prober: RefCell::new((child, answers)) };

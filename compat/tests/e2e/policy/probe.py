@@ -5,12 +5,10 @@ port to `listen` on, and perhaps a `source`, which need not be the client's own.
 """
 
 import contextlib
-import ctypes
 import json
 import os
 import select
 import socket
-import struct
 import subprocess
 import sys
 import threading
@@ -19,19 +17,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from harness.hosts import enter
+from harness.traffic import sctp_init
+
 Flow = dict[str, Any]
-CLONE_NEWNET, SCTP, IP_TRANSPARENT, IPV6_TRANSPARENT = 0x40000000, 132, 19, 75
+SCTP, IP_TRANSPARENT, IPV6_TRANSPARENT = 132, 19, 75
 KINDS = {"tcp": (socket.SOCK_STREAM, 0), "udp": (socket.SOCK_DGRAM, 0), "sctp": (socket.SOCK_RAW, SCTP)}
 # Seconds: how long flows are tried after all expected ones have arrived, how long at most, and one attempt.
 QUIET, LIMIT, ATTEMPT = 0.4, 3.0, 0.2
-LIBC = ctypes.CDLL(None, use_errno=True)
-
-
-def enter(namespace: str) -> None:
-    """Moves the calling thread."""
-    with open(namespace) as file:
-        if LIBC.setns(file.fileno(), CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), f"setns {namespace}")
 
 
 def family(address: str) -> int:
@@ -62,20 +55,9 @@ def dial(flow: Flow, timeout: float) -> socket.socket:
     return client
 
 
-def sctp_init(port: int, token: bytes) -> bytes:
-    """An INIT chunk whose last field is the token, so that the kernel needs no SCTP sockets (RFC 9260)."""
-    source = 1024 + int.from_bytes(token, "big") % 60000
-    packet = struct.pack("!HHII BBH IIHH", source, port, 0, 0, 1, 0, 20, 1, 65535, 1, 1) + token
-    crc = 0xFFFFFFFF
-    for byte in packet:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
-    return packet[:8] + struct.pack("<I", crc ^ 0xFFFFFFFF) + packet[12:]
-
-
 def send(flow: Flow, token: bytes, arrived: dict[bytes, str], done: threading.Event) -> None:
     enter(flow["client"])
+    source_port = 1024 + int.from_bytes(token, "big") % 60000
     while token not in arrived and not done.is_set():
         if flow["protocol"] == "icmp":
             line = ["ping", "-nqc1", f"-W{ATTEMPT}", flow["address"]]
@@ -83,7 +65,7 @@ def send(flow: Flow, token: bytes, arrived: dict[bytes, str], done: threading.Ev
                 arrived[token] = "echo"
         else:
             with contextlib.suppress(OSError), dial(flow, ATTEMPT) as client:
-                client.send(sctp_init(flow["port"], token) if flow["protocol"] == "sctp" else token)
+                client.send(sctp_init(source_port, flow["port"], token) if flow["protocol"] == "sctp" else token)
         done.wait(0.03)
 
 
