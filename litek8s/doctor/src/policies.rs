@@ -1,6 +1,7 @@
 //! Network policies that are valid and hardly meant so. The verdicts are those of `litek8s policy explain`. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod dns;
+
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -9,17 +10,15 @@ use k8s_openapi::api::networking::v1::{
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_controllers::inspect::objects::{ports, service_of, title};
-use litek8s_crds::policy::{Port, Protocol};
+use litek8s_controllers::inspect::objects::{ports, title};
 use litek8s_podspec::matches_labels;
 use litek8s_policy_compiler::model::{Connection, Model, Reason};
-use litek8s_policy_compiler::{Cluster, dns_addresses, pod_addresses};
+use litek8s_policy_compiler::pod_addresses;
 
 use crate::ingresses::{self, Controllers};
 use crate::services::{self, has_cluster_ip, selected, target_port};
 use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 
-const DNS: Port = Port { protocol: Protocol::Udp, number: 53 };
 /// An address that only a rule for everybody admits.
 const NOBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED);
 
@@ -32,6 +31,7 @@ pub(crate) fn of<'a>(cluster: &'a Snapshot, pod: &Pod) -> Vec<&'a NetworkPolicy>
     cluster.policies.in_namespace(&pod.namespace().unwrap_or_default()).filter(selects).collect()
 }
 
+/// Runs after the checks of the pods and workloads, whose findings it refers to.
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let Some(policies) = report.need(&cluster.policies, Area::Services, "network policies") else { return };
     if policies.is_empty() && cluster.cluster_policies.is_empty() {
@@ -42,7 +42,6 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         Err(failure) => return report.add(failure.unchecked(Area::Services, "network policies")),
     };
     let model = Model::new(&input);
-    report.findings.extend(dropped_dns(cluster, &input, &model));
     report.findings.extend(cluster.services.iter().filter_map(|service| shut_out(cluster, &model, service)));
     let (mut failing, controllers) = (report.failing(), Controllers::new(cluster, &workloads::all(cluster)));
     for ingress in cluster.ingresses.iter() {
@@ -53,6 +52,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
             .filter_map(|backend| controller_denied(cluster, &model, proxy, ingress, backend));
         report.findings.extend(denied.filter(|found| failing.insert(found.object.clone())));
     }
+    dns::check(cluster, input, report);
 }
 
 /// The title of the policy that denies.
@@ -96,41 +96,6 @@ fn controller_denied(
         peer.namespace()?
     );
     Some(services::finding(Severity::Warning, service, "ControllerNotAdmitted", message).with_cure(cure))
-}
-
-/// One finding for each policy.
-fn dropped_dns(cluster: &Snapshot, input: &Cluster, model: &Model<'_>) -> Vec<Finding> {
-    let slices =
-        cluster.slices.iter().filter(|slice| service_of(slice).as_deref() == Some("kube-system/kube-dns"));
-    let of_pods =
-        slices.flat_map(|slice| slice.endpoints.iter().flatten()).flat_map(|endpoint| &endpoint.addresses);
-    let mut servers = dns_addresses(input.dns_service.as_ref());
-    servers.extend(of_pods.filter_map(|address| address.parse::<IpAddr>().ok()));
-    let Some(&destination) = servers.first() else { return Vec::new() };
-    let (mut judged, mut first_pods) = (BTreeSet::new(), BTreeMap::<String, String>::new());
-    for pod in cluster.pods.iter().filter(|pod| !litek8s_podspec::is_terminal(pod)) {
-        let asks = pod
-            .spec
-            .as_ref()
-            .is_some_and(|spec| !matches!(spec.dns_policy.as_deref(), Some("Default" | "None")));
-        let source = pod_addresses(pod).into_iter().find(|own| own.is_ipv4() == destination.is_ipv4());
-        // Policies cannot tell pods with the same labels apart.
-        let Some(source) = source.filter(|_| asks && judged.insert((&pod.metadata.namespace, pod.labels())))
-        else {
-            continue;
-        };
-        let reason = model.judge(&Connection { source, destination, port: Some(DNS) }).egress.reason;
-        if let Some(policy) = denying(&reason) {
-            first_pods.entry(policy).or_insert_with(|| title(pod));
-        }
-    }
-    let finding = |(policy, pod): (String, String)| {
-        let message = format!("it drops the DNS queries of {pod}, which so resolves no name");
-        Finding::new(Severity::Warning, Area::Dns, policy, "DNSDropped", message).with_cure(
-            "unless that is meant, allow egress to port 53, UDP and TCP, in the namespace kube-system",
-        )
-    };
-    first_pods.into_iter().map(finding).collect()
 }
 
 /// A Service to whose pods the policies admit nobody on any of its ports.

@@ -8,9 +8,13 @@ use serde_json::Value;
 use super::{GUARD, Operator, SERVER};
 
 /// What the abbreviations of the file stand for.
-const ABBREVIATIONS: [(&str, &str); 7] = [
+const ABBREVIATIONS: [(&str, &str); 8] = [
     ("$POD", "containers: [{$SERVE}]"),
     ("$SERVE", "$IMAGE, command: [httpd, -f, -p, '80']"),
+    (
+        "$RESOLVE",
+        "$IMAGE, command: [sh, -ec, 'while :; do timeout 2 nslookup kubernetes.default.svc.cluster.local.; sleep 1; done']",
+    ),
     ("$IMAGE", "name: c, image: 'localhost/busybox:debian'"),
     ("$CLAIM", "volumes: [{name: v, persistentVolumeClaim: {claimName: web}}]"),
     ("$SIZE", "resources: {requests: {storage: 1Mi}}"),
@@ -177,6 +181,7 @@ fn chains_claim_no_more_than_was_seen(cluster: &Cluster, admin: &Operator<'_>) -
         ("--no-probes svc/web -n well", "?      Service well/web: PortNotChecked"),
         ("svc/web -n udp", "?      Service udp/web: PortNotChecked"),
         ("--no-probes svc/web -n zero-service", "\n\nlook   Deployment zero-service/web: NoPodWanted"),
+        ("--no-probes job/web -n dns-crash", "\n\nlook   NetworkPolicy dns-crash/web: DNSDropped"),
         ("--no-probes http://g.example", "ok     Ingress one-route/web"),
         ("--no-probes http://h.example", "\n\nlook   Ingress one-route/web: NoBackend"),
     ] {

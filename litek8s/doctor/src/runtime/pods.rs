@@ -145,16 +145,17 @@ fn keeps_ending(
         return None;
     }
     let said = last.message.as_deref().and_then(|message| message.lines().last());
+    let logs = kubectl("logs", pod, &format!(" -c {} --previous", container.name));
     let (evidence, cure) = match (reason, probe) {
         ("OOMKilled", _) => (None, "raise its resources.limits.memory".to_owned()),
         ("StartError", _) => {
             (said, said.and_then(|said| fix_for(said, &START_FIXES)).unwrap_or(COMMAND_FIX).to_owned())
         }
         (_, Some((_, failure))) => {
-            (Some(failure), "correct that probe or hook, or give the program more time".to_owned())
+            (Some(failure), format!("correct that probe or hook, or give the program more time; {logs}"))
         }
         ("Completed", None) => (None, "keep its program in the foreground, or run it as a Job".to_owned()),
-        (_, None) => (said, kubectl("logs", pod, &format!(" -c {} --previous", container.name))),
+        (_, None) => (said, logs),
     };
     let evidence = evidence.map(|text| format!(": {text}")).unwrap_or_default();
     let message =
