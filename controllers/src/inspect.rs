@@ -98,9 +98,18 @@ pub fn explain(options: Explain) -> BoxFuture<'static, anyhow::Result<()>> {
 
 async fn print_explanation(options: Explain) -> anyhow::Result<()> {
     let client = client(options.asking.kubeconfig).await?;
-    let cluster = Snapshot::read(&client, Scope::Network, options.asking.agent_namespace.as_deref()).await;
-    let snapshot = VipSnapshot::of(&cluster).map_err(read_failed)?;
-    let mut answer = explain::explain(&snapshot);
+    let mut cluster =
+        Snapshot::read(&client, Scope::Network, options.asking.agent_namespace.as_deref()).await;
+    let mut answer = match VipSnapshot::of(&cluster).map(|snapshot| explain::explain(&snapshot)) {
+        Err(failure) if failure.code == Some(403) => {
+            let given = Some(options.namespace.as_str()).filter(|given| !given.is_empty());
+            let namespace = given.unwrap_or(client.default_namespace());
+            cluster.relist_in(&client, namespace).await;
+            cluster.services.require(namespace)?;
+            explain::recorded::explain(&cluster, namespace)
+        }
+        answer => answer.map_err(read_failed)?,
+    };
     let Some(asked) = &options.service else {
         answer
             .services
@@ -118,7 +127,7 @@ async fn print_explanation(options: Explain) -> anyhow::Result<()> {
             .unwrap_or(client.default_namespace()),
         given => given,
     };
-    print(options.asking.output, answer.find(&snapshot, namespace, asked)?)
+    print(options.asking.output, answer.find(&cluster, namespace, asked)?)
 }
 
 /// `litek8s vip drain --dry-run`: what would move.
@@ -194,7 +203,7 @@ async fn print_tree(options: Tree) -> anyhow::Result<()> {
     let mut tree = tree::tree(&snapshot, network).map_err(read_failed)?;
     if is_narrow {
         ensure!(
-            snapshot.namespaces.complete().is_err() || snapshot.namespaces.named("", namespace).is_some(),
+            !snapshot.lacks_namespace(namespace),
             "there is no namespace {namespace:?}: see `kubectl get namespaces`"
         );
         tree.narrow(namespace);

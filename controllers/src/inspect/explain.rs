@@ -1,5 +1,7 @@
 //! `litek8s vip explain`: on which node each address is and why, and whether the node serves it. Pure.
 
+pub(super) mod recorded;
+
 use std::fmt;
 use std::net::IpAddr;
 
@@ -11,6 +13,7 @@ use serde::Serialize;
 
 use super::network::{Item, Session, api_vips, entry_nodes, sessions};
 use super::objects::key;
+use super::snapshot::Snapshot;
 use super::snapshot::vips::VipSnapshot;
 use crate::vip::AddressReport;
 
@@ -20,6 +23,9 @@ pub(super) struct Explanation {
     pub(super) services: Vec<Service>,
     #[serde(rename = "apiVips", skip_serializing_if = "Vec::is_empty")]
     pub(super) api_vips: Vec<Item>,
+    /// ` in the namespace NAME`, if no other was read.
+    #[serde(skip)]
+    scope: String,
 }
 
 /// One Service.
@@ -31,6 +37,9 @@ pub(super) struct Service {
     reason: String,
     message: String,
     addresses: Vec<Address>,
+    /// What the answer lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<&'static str>,
 }
 
 /// One of its addresses.
@@ -59,30 +68,34 @@ pub(super) fn explain(snapshot: &VipSnapshot) -> Explanation {
             Some(node) => (false, "VipOnFailedNode".to_owned(), node.effect_on_vip()),
             None => (report.verdict.good, report.verdict.reason, report.verdict.message),
         };
-        Service { namespace: report.key.namespace, name: report.key.name, ready, reason, message, addresses }
+        Service {
+            namespace: report.key.namespace,
+            name: report.key.name,
+            ready,
+            reason,
+            message,
+            addresses,
+            note: None,
+        }
     });
-    Explanation { services: services.collect(), api_vips: api_vips(snapshot.cluster) }
+    Explanation { services: services.collect(), api_vips: api_vips(snapshot.cluster), scope: String::new() }
 }
 
 impl Explanation {
     /// The Service that a user means by `NAME`, `NAMESPACE/NAME` or an address. The error says what does not exist.
-    pub(super) fn find(
-        &self,
-        snapshot: &VipSnapshot,
-        namespace: &str,
-        asked: &str,
-    ) -> anyhow::Result<&Service> {
+    pub(super) fn find(&self, snapshot: &Snapshot, namespace: &str, asked: &str) -> anyhow::Result<&Service> {
         if let Ok(ip) = asked.parse::<IpAddr>() {
             let is_it = |address: &Address| address.address.parse() == Ok(ip);
             let holds =
                 |service: &&Service| service.addresses.iter().any(|one| is_it(one) && one.node.is_some());
             let lists = || self.services.iter().find(|service| service.addresses.iter().any(is_it));
             let found = self.services.iter().find(holds).or_else(lists);
-            return found
-                .with_context(|| format!("no Service has {ip} as a VIP; `litek8s vip explain` lists all"));
+            return found.with_context(|| {
+                format!("no Service{} has {ip} as a VIP; `litek8s vip explain` lists all", self.scope)
+            });
         }
         let is_namespace =
-            asked.split_once('/').is_some_and(|(word, _)| snapshot.facts.namespaces.contains_key(word));
+            asked.split_once('/').is_some_and(|(word, _)| snapshot.namespaces.named("", word).is_some());
         let asked = match litek8s_cli::split_kind(asked) {
             Some(("Service", rest)) if !is_namespace => rest,
             Some((kind, _)) if !is_namespace => bail!("a {kind} has no VIP: give a Service, as svc/NAME"),
@@ -93,7 +106,8 @@ impl Explanation {
         {
             return Ok(service);
         }
-        let namesakes = snapshot.objects.services.iter().filter(|service| service.name_any() == name);
+        snapshot.services.require(namespace)?;
+        let namesakes = snapshot.services.iter().filter(|service| service.name_any() == name);
         let homes: Vec<String> = namesakes.filter_map(|service| service.namespace()).collect();
         if homes.iter().any(|home| home == namespace) {
             bail!(
@@ -103,7 +117,7 @@ impl Explanation {
         }
         let hint = homes.first().map(|home| format!("; did you mean {home}/{name}?"));
         let hint = hint.as_deref().unwrap_or(": see `kubectl get services -A`");
-        if !snapshot.facts.namespaces.contains_key(namespace) {
+        if snapshot.lacks_namespace(namespace) {
             bail!("there is no Namespace {namespace}{hint}");
         }
         bail!("there is no Service {namespace}/{name}{hint}")
@@ -162,7 +176,7 @@ impl fmt::Display for Explanation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.api_vips.iter().try_for_each(|vip| write!(formatter, "{vip}"))?;
         if self.services.is_empty() {
-            return writeln!(formatter, "no Service asks for VIPs");
+            return writeln!(formatter, "no Service{} asks for VIPs", self.scope);
         }
         self.services.iter().try_for_each(|service| service.fmt(formatter))
     }
@@ -171,12 +185,13 @@ impl fmt::Display for Explanation {
 impl fmt::Display for Service {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         // With addresses, each of them says why it has no place, so the Service's line is cut to the summary.
-        let message = if self.addresses.is_empty() {
+        let message = if self.addresses.is_empty() || self.note.is_some() {
             &self.message
         } else {
             self.message.split_once(": ").map_or(&*self.message, |(sum, _)| sum)
         };
-        writeln!(formatter, "Service {}/{}: {}, {message}", self.namespace, self.name, self.reason)?;
+        let state = format!("{}, {message}", self.reason);
+        writeln!(formatter, "Service {}/{}: {}", self.namespace, self.name, printable(&state))?;
         for address in &self.addresses {
             writeln!(formatter, "  {}  {}", printable(&address.address), printable(&address.explanation))?;
             if let Some(name) = &address.vip_address {
@@ -188,7 +203,7 @@ impl fmt::Display for Service {
                 .chain(&address.problems)
                 .try_for_each(|problem| writeln!(formatter, "    {}", printable(problem)))?;
         }
-        Ok(())
+        self.note.iter().try_for_each(|note| writeln!(formatter, "  note: {note}"))
     }
 }
 
@@ -223,7 +238,7 @@ mod tests {
             ("shoq/web", "there is no Namespace shoq; did you mean shop/web?"),
             ("shop/plain", "Service shop/plain asks for no VIP"),
         ] {
-            let found = explanation.find(&snapshot, "default", asked);
+            let found = explanation.find(snapshot.cluster, "default", asked);
             let text = found.map_or_else(|error| error.to_string(), |service| service.name.clone());
             assert!(text.starts_with(answer), "{asked}: {text}");
         }

@@ -17,7 +17,7 @@ use super::doctor::{Reported, VipDiagnosis};
 use super::finding::{Finding, Severity};
 use super::members::{ApiVip, Server};
 use super::objects::{is_client, key, pod_state, title, users};
-use super::snapshot::Snapshot;
+use super::snapshot::{Snapshot, describe_gaps};
 pub(crate) use bgp::{Session, entry_nodes, sessions};
 
 /// The most clients that are listed for one gateway.
@@ -108,19 +108,15 @@ impl Network {
         network.extend(snapshot.gateways.iter().map(|one| gateway(snapshot, one)));
         network.extend(snapshot.mesh_peers.iter().map(|one| mesh_peer(snapshot, one)));
         network.extend(snapshot.services.iter().filter_map(preserving));
-        let failures = [
-            (snapshot.networks.forbidden(), snapshot.networks.complete().err()),
-            (snapshot.addresses.forbidden(), snapshot.addresses.complete().err()),
-            (snapshot.bgp_peers.forbidden(), snapshot.bgp_peers.complete().err()),
-            (snapshot.gateways.forbidden(), snapshot.gateways.complete().err()),
-            (snapshot.mesh_peers.forbidden(), snapshot.mesh_peers.complete().err()),
-            (snapshot.services.forbidden(), snapshot.services.complete().err()),
-            (snapshot.pods.forbidden(), snapshot.pods.complete().err()),
-        ];
-        let forbidden = Vec::from_iter(failures.iter().filter_map(|(kind, _)| kind.as_deref())).join(", ");
-        let others = failures.into_iter().filter_map(|(kind, failure)| failure.filter(|_| kind.is_none()));
-        let mut unread = Vec::from_iter(others.map(|failure| failure.message));
-        unread.extend((!forbidden.is_empty()).then(|| format!("you may not list all {forbidden}")));
+        let unread = describe_gaps([
+            snapshot.networks.gap(),
+            snapshot.addresses.gap(),
+            snapshot.bgp_peers.gap(),
+            snapshot.gateways.gap(),
+            snapshot.mesh_peers.gap(),
+            snapshot.services.gap(),
+            snapshot.pods.gap(),
+        ]);
         Self { servers: members.map(server).chain(api_vips(snapshot)).collect(), network, unread }
     }
 }

@@ -53,10 +53,18 @@ pub fn explain_policy(options: ExplainPolicy) -> BoxFuture<'static, anyhow::Resu
     Box::pin(async move {
         let port = options.port.parse()?;
         let client = client(options.kubeconfig).await?;
-        let snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
-        let cluster = snapshot.policy_input().map_err(read_failed)?;
-        let (model, namespace) =
-            (Model::new(&cluster), options.namespace.as_deref().unwrap_or(client.default_namespace()));
+        let namespace = options.namespace.as_deref().unwrap_or(client.default_namespace());
+        let mut snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
+        let cluster = match snapshot.policy_input() {
+            Err(failure) if failure.code == Some(403) => {
+                snapshot.relist_in(&client, namespace).await;
+                snapshot.get_namespace(&client, namespace).await;
+                resolve::require(&snapshot, namespace)?;
+                snapshot.policy_input_for(snapshot.pods.iter().cloned().collect())
+            }
+            input => input.map_err(read_failed)?,
+        };
+        let model = Model::new(&cluster);
         let flows = resolve::flows(&snapshot, &model, namespace, [&options.from, &options.to], &port)?;
         print(options.output, &answer::answer(&snapshot, &model, &flows))
     })

@@ -32,6 +32,7 @@ use super::members::{self, ApiVip, Members};
 use super::node_state::{NodeState, NodeStates};
 use super::objects::controller;
 use super::request::{self, Failure};
+pub(super) use listed::describe_gaps;
 pub use listed::{Access, Listed, Update};
 
 /// How much is read. Each scope includes those before it; the other kinds stay empty.
@@ -89,6 +90,7 @@ macro_rules! snapshot {
             pub async fn relist_in(&mut self, client: &Client, namespace: &str) {
                 let mut lists = Vec::new();
                 $($(if self.$field.forbidden().is_some() && can_be_in::<$kind>(namespace) {
+                    self.$field.only = Some(namespace.to_owned());
                     lists.push(list(client, Selector::namespace(namespace)$(.fields($fields))?, &mut self.$field));
                 })*)*
                 join_all(lists).await;
@@ -169,6 +171,21 @@ impl Snapshot {
         })
     }
 
+    /// Gets one Namespace, as its users may, if they may not list all. The kind stays incomplete.
+    pub(super) async fn get_namespace(&mut self, client: &Client, name: &str) {
+        if self.namespaces.forbidden().is_some()
+            && litek8s_cli::is_name(name)
+            && let Ok(own) = request::json::<Namespace>(client, &format!("/api/v1/namespaces/{name}")).await
+        {
+            self.namespaces.push(own);
+        }
+    }
+
+    /// Whether a namespace is known not to exist.
+    pub(super) fn lacks_namespace(&self, name: &str) -> bool {
+        self.namespaces.complete().is_ok() && self.namespaces.named("", name).is_none()
+    }
+
     /// Kind and name of a pod's topmost controller. A ReplicaSet that is not known shows its Deployment by its name,
     /// which is the Deployment's and the hash.
     pub fn workload_of<'a>(&'a self, pod: &'a Pod) -> Option<(&'a str, &'a str)> {
@@ -221,7 +238,9 @@ fn can_be_in<K: Object>(namespace: &str) -> bool {
 fn list<'a, K: Object>(client: &'a Client, selector: Selector, into: &'a mut Listed<K>) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let listed = request::limited(async { Ok(litek8s_client::list::<K>(client, selector).await?) }).await;
+        let only = into.only.take();
         *into = listed.map_or_else(Listed::failed, Listed::from);
+        into.only = only;
     })
 }
 

@@ -15,7 +15,21 @@ enum Row {
 }
 
 pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()> {
-    let (own, others) = tokio::try_join!(inventory::read(client, local_volumes::PATH), other::read(client))?;
+    let (own, others) = match tokio::try_join!(
+        inventory::read(client, local_volumes::PATH),
+        other::read(client)
+    ) {
+        Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 403) => {
+            let claims = other::read_claims(client).await?;
+            eprintln!(
+                "warning: these are only the claims of the namespace {}; their nodes and fill need the right \
+                     to list all nodes, volumes and claims",
+                client.default_namespace()
+            );
+            (Vec::new(), claims)
+        }
+        all => all?,
+    };
     let mut volumes: Vec<Row> =
         own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
     if let Some(namespace) = litek8s_cli::Overrides::get().namespace {

@@ -1,6 +1,6 @@
 //! The volumes that are not of `local-path`, and the claims that have none.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::{Client, ResourceExt};
@@ -63,6 +63,18 @@ pub(crate) async fn read(client: &Client) -> Result<Vec<Other>> {
     all.extend(claims.iter().map(Other::of_claim).filter(|claim| !claim.is_bound()));
     all.sort_by(|a, b| (&a.claim, &a.name).cmp(&(&b.claim, &b.name)));
     Ok(all)
+}
+
+/// The claims of the client's namespace, for a user who may see no more.
+pub(crate) async fn read_claims(client: &Client) -> Result<Vec<Other>> {
+    let namespace = client.default_namespace();
+    ensure!(litek8s_cli::is_name(namespace), "{namespace:?} is not the name of a namespace");
+    let claims = list(client, Selector::namespace(namespace)).await.context("failed to list the claims")?;
+    let row = |claim: &PersistentVolumeClaim| Other {
+        name: claim.spec.as_ref().and_then(|spec| spec.volume_name.clone()),
+        ..Other::of_claim(claim)
+    };
+    Ok(claims.iter().map(row).collect())
 }
 
 /// A node that does not answer leaves its volumes without figures.

@@ -69,6 +69,12 @@ async fn every_command_takes_a_context_and_says_what_to_do() -> Result<()> {
     run("create rolebinding guest -n shop --clusterrole=view --serviceaccount=default:guest")?;
     run("create deployment web -n shop --image=none")?;
     run("expose deployment web -n shop --port=80")?;
+    run("expose deploy/web -n shop --port=80 --name=front --external-ip=203.0.113.7")?;
+    run("label service front -n shop netwrangler.dev/ingress=enabled")?;
+    kubectl.apply(
+        "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {namespace: shop, name: data}\n\
+         spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}",
+    )?;
     let pod = eventually("a pod", || run("get pods -n shop -o jsonpath={.items[0].metadata.name}"))?;
     let status = r#"{"status":{"podIP":"10.42.0.9","podIPs":[{"ip":"10.42.0.9"}]}}"#;
     run(&format!("patch pod {pod} -n shop --subresource=status -p {status}"))?;

@@ -196,6 +196,19 @@ fn chains_claim_no_more_than_was_seen(cluster: &Cluster, admin: &Operator<'_>) -
         "--clusterrole=view",
         "--user=dev",
     ])?;
+    cluster.kubectl.ok(&["create", "rolebinding", "dev", "-n", "dns", "--clusterrole=view", "--user=dev"])?;
+    let dev = Operator::new(cluster, SERVER, Some("dev"))?;
+    let denied = [
+        "denied: pod dns/web-",
+        "isolated by NetworkPolicy dns/web",
+        "note: you may not list all clusternet",
+    ];
+    dev.reads("policy explain deploy/web 198.51.100.1 80 -n dns", true, &denied)?;
+    dev.reads(
+        "policy explain deploy/web 198.51.100.1 53 -n dns",
+        true,
+        &["allowed: ", "taken to be outside"],
+    )?;
     let parts = ["\n\nlook   Deployment quota/web: FailedCreate", "also forbidden: "];
-    Operator::new(cluster, SERVER, Some("dev"))?.reads("doctor deploy/web -n quota", true, &parts).map(drop)
+    dev.reads("doctor deploy/web -n quota", true, &parts).map(drop)
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::flow::{Flow, Party};
 use crate::inspect::paths::Mesh;
-use crate::inspect::snapshot::Snapshot;
+use crate::inspect::snapshot::{Snapshot, describe_gaps};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
@@ -84,18 +84,20 @@ pub(super) fn answer(snapshot: &Snapshot, model: &Model<'_>, flows: &[Flow]) -> 
         }
     }
     let mut notes = notes(snapshot, &connections);
-    let unread = [
-        snapshot.addresses.complete().err(),
-        snapshot.gateways.complete().err(),
-        snapshot.mesh_peers.complete().err(),
-    ];
-    notes.extend(
-        unread
-            .into_iter()
-            .flatten()
-            .take(1)
-            .map(|why| format!("a VIP, gateway or peer may change this answer: {why}")),
-    );
+    let unread = describe_gaps([
+        snapshot.cluster_policies.gap(),
+        snapshot.namespaces.gap(),
+        snapshot.nodes.gap(),
+        snapshot.addresses.gap(),
+        snapshot.gateways.gap(),
+        snapshot.mesh_peers.gap(),
+    ]);
+    notes.extend(unread.iter().map(|why| format!("{why}, which may change this answer")));
+    if snapshot.pods.is_narrowed() && connections.iter().any(|explained| explained.to.name == "outside") {
+        notes.push(
+            "the address is taken to be outside; this answer is void if another namespace has it".to_owned(),
+        );
+    }
     Answer { allowed: connections.iter().all(|explained| explained.allowed), connections, notes }
 }
 
@@ -195,6 +197,9 @@ fn path(snapshot: &Snapshot, from: Option<&String>, to: &End) -> String {
         (None, Some(destination)) => return format!("from outside to {destination}"),
         (None, None) => return "outside the cluster".to_owned(),
     };
+    if snapshot.nodes.complete().is_err() {
+        return format!("from {source} to {destination}, not checked");
+    }
     let mesh = Mesh::new(&snapshot.nodes, &snapshot.states);
     // The mesh carries what is addressed to pods.
     let ends = mesh.get(source).zip(mesh.get(destination)).filter(|_| to.name.starts_with("pod "));

@@ -50,7 +50,29 @@ pub(super) fn flows(
     };
     flows.iter_mut().for_each(|flow| flow.route(snapshot, model));
     ensure!(!flows.is_empty(), "{from} and {to} have no addresses of the same family");
+    for flow in &flows {
+        let ends = [flow.sent.source, flow.received.destination].map(|address| model.pod_at(address));
+        for pod in ends.into_iter().flatten() {
+            require(snapshot, pod.metadata.namespace.as_deref().unwrap_or_default())?;
+        }
+        if ends[0].is_none() {
+            // It may be a node or a pod that was not listed, and a node may replace its address.
+            snapshot.nodes.require("")?;
+            ensure!(
+                !snapshot.pods.is_narrowed(),
+                "{from} may be a pod that you may not list: give one of yours, or use another kubeconfig"
+            );
+        }
+    }
     Ok(flows)
+}
+
+/// Fails unless all is known of a namespace that a verdict on its pods needs.
+pub(super) fn require(snapshot: &Snapshot, namespace: &str) -> Result<()> {
+    snapshot.pods.require(namespace)?;
+    snapshot.policies.require(namespace)?;
+    snapshot.services.require(namespace)?;
+    snapshot.slices.require(namespace)
 }
 
 fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Result<Target<'a>> {
@@ -63,7 +85,7 @@ fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Re
     });
     let (kind, rest) = litek8s_cli::split_kind(text).filter(|_| !is_pod).unwrap_or(("Pod", text));
     if kind == "MeshPeer" {
-        snapshot.mesh_peers.complete()?;
+        snapshot.mesh_peers.require("")?;
         let peer = snapshot
             .mesh_peers
             .named("", rest)
@@ -75,14 +97,18 @@ fn target<'a>(snapshot: &'a Snapshot, default_namespace: &str, text: &str) -> Re
         return Ok(Target::Addresses(peer.addresses().collect()));
     }
     if kind == "Node" {
+        snapshot.nodes.require("")?;
         let node = snapshot.nodes.named("", rest);
         return Ok(Target::Addresses(node_addresses(
             node.with_context(|| format!("there is no Node {rest:?}: see `kubectl get nodes`"))?,
         )));
     }
     let (namespace, short) = rest.split_once('/').unwrap_or((default_namespace, rest));
-    let exists = snapshot.namespaces.named("", namespace).is_some();
-    ensure!(exists, "there is no namespace {namespace:?}, so no {text:?}: see `kubectl get namespaces`");
+    require(snapshot, namespace)?;
+    ensure!(
+        !snapshot.lacks_namespace(namespace),
+        "there is no namespace {namespace:?}, so no {text:?}: see `kubectl get namespaces`"
+    );
     let full = format!("{namespace}/{short}");
     let service = snapshot.services.named(namespace, short);
     if kind == "Service" {

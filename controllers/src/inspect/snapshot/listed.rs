@@ -46,6 +46,8 @@ pub struct Listed<K> {
     /// The objects that do not fit their type, as `namespace/name`.
     unreadable: BTreeSet<String>,
     pub(super) access: Access,
+    /// The namespace that was listed in place of all.
+    pub(super) only: Option<String>,
 }
 
 impl<K> Listed<K> {
@@ -77,6 +79,10 @@ impl<K> Listed<K> {
                 Err(Failure::new(None, "not all objects are known"))
             }
         }
+    }
+
+    pub(crate) fn is_narrowed(&self) -> bool {
+        self.only.is_some()
     }
 
     pub(crate) fn is_served(&self) -> bool {
@@ -119,7 +125,7 @@ impl<K: ResourceExt> Listed<K> {
             .collect()
     }
 
-    fn push(&mut self, object: K) {
+    pub(super) fn push(&mut self, object: K) {
         self.items.push(Arc::new(object));
         self.index_at(self.items.len() - 1);
     }
@@ -148,6 +154,33 @@ impl<K: Resource<DynamicType = ()>> Listed<K> {
     pub(crate) fn forbidden(&self) -> Option<String> {
         matches!(self.access, Access::Forbidden(_)).then(|| K::plural(&()).into_owned())
     }
+
+    /// The name of the kind and the cause, if objects are missing.
+    pub(crate) fn gap(&self) -> Option<(String, Failure)> {
+        Some((K::plural(&()).into_owned(), self.complete().err()?))
+    }
+
+    /// Fails unless all objects of a namespace are known.
+    pub(crate) fn require(&self, namespace: &str) -> anyhow::Result<()> {
+        self.complete().map_err(|failure| litek8s_cli::failure(failure.code, failure))?;
+        match self.only.as_deref().filter(|only| *only != namespace) {
+            Some(only) => anyhow::bail!(
+                "you may not list all {}, so only the namespace {only} was read: give -n {namespace}, or use \
+                 another kubeconfig",
+                K::plural(&())
+            ),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Each [`Listed::gap`] in words. The forbidden kinds share a sentence.
+pub(crate) fn describe_gaps(gaps: impl IntoIterator<Item = Option<(String, Failure)>>) -> Vec<String> {
+    let (forbidden, failed): (Vec<_>, Vec<_>) =
+        gaps.into_iter().flatten().partition(|(_, failure)| failure.is_forbidden());
+    let kinds = Vec::from_iter(forbidden.into_iter().map(|(kind, _)| kind)).join(", ");
+    let forbidden = (!kinds.is_empty()).then(|| format!("you may not list all {kinds}"));
+    failed.into_iter().map(|(_, failure)| failure.message).chain(forbidden).collect()
 }
 
 impl<K> Default for Listed<K> {
@@ -158,6 +191,7 @@ impl<K> Default for Listed<K> {
             by_label: OnceLock::new(),
             unreadable: BTreeSet::new(),
             access: Access::Complete,
+            only: None,
         }
     }
 }
