@@ -122,6 +122,11 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     let answers = ["vips      ok     1 of 1 ready", "1 of 1 TCP ports answer this machine"];
     admin.reads("doctor --connect", true, &answers)?;
 
+    mistaken_labels_are_named(&cluster, &admin)?;
+    kubectl.ok(&["create", "rolebinding", "dev", "--clusterrole=view", "--user=dev"])?;
+    let recorded = ["203.0.113.10  node-1: ", "note: this is as last recorded"];
+    Operator::new(&cluster, SERVER, Some("dev"))?.reads("vip explain web", true, &recorded)?;
+
     // Only a client sees the node's firewall.
     let rule = ["INPUT", "-i", "eth1", "-p", "tcp", "-j", "DROP"];
     cluster.run(&NODE, &[&["iptables", "-A"], &rule[..]].concat())?;
@@ -183,6 +188,26 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     let lost = Operator::new(&cluster, "https://192.0.2.250:1", Some("lost"))?;
     lost.reads("doctor", false, &["WRONG  the API: ApiUnreachable", "vips      ?      not checked"])?;
     cluster.passed()
+}
+
+/// Each label or annotation is the first finding, and is removed again.
+fn mistaken_labels_are_named(cluster: &Cluster, admin: &Operator<'_>) -> Result<()> {
+    cluster.kubectl.ok(&["create", "service", "clusterip", "typo", "--clusterip=None"])?;
+    cluster.kubectl.ok(&["patch", "service", "typo", "-p", r#"{"spec":{"selector":null}}"#])?;
+    for (verb, object, key, value) in [
+        ("label", "node/node-1", "litek8s.dev/relay", "yes"),
+        ("annotate", "node/node-1", "netwrangler.dev/drain", "enabled"),
+        ("label", "service/typo", "netwrangler.dev/ingress", "true"),
+        ("label", "service/typo", "netwrangler.dev/egress", "true"),
+    ] {
+        cluster.kubectl.ok(&[verb, object, &format!("{key}={value}"), "--overwrite"])?;
+        let cause = format!("{key} is {value:?}");
+        let text = admin.reads("doctor --no-probes", true, &[&cause])?;
+        let first = text.lines().find(|line| line.starts_with("look"));
+        ensure!(first.is_some_and(|line| line.contains(&cause)), "{text}");
+        cluster.kubectl.ok(&[verb, object, &format!("{key}-")])?;
+    }
+    cluster.kubectl.ok(&["delete", "service", "typo"]).map(drop)
 }
 
 mod long {

@@ -9,6 +9,7 @@ pub const KINDS: &[(&str, &str)] = &[
     ("Ingress", "ing"),
     ("Service", "svc"),
     ("Deployment", "deploy"),
+    ("ReplicaSet", "rs"),
     ("StatefulSet", "sts"),
     ("DaemonSet", "ds"),
     ("CronJob", "cj"),

@@ -5,10 +5,10 @@ mod url;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use kube::ResourceExt;
 use litek8s_cli::{KINDS, split_kind};
-use litek8s_controllers::inspect::objects::{is_client, placed_title, title, tls_secrets, users};
+use litek8s_controllers::inspect::objects::{controller, is_client, placed_title, title, tls_secrets, users};
 
 use crate::workloads::Workload;
 use crate::{Report, Snapshot, claims, ingresses, policies, services, workloads};
@@ -77,15 +77,34 @@ impl Graph {
         graph
     }
 
+    /// The objects of a namespace, in the order of [`KINDS`].
+    fn all_in(&self, cluster: &Snapshot, namespace: &str) -> anyhow::Result<Vec<String>> {
+        require(cluster, "Pod")?;
+        let mut all = Vec::new();
+        for (kind, _) in KINDS {
+            let prefix = format!("{kind} {namespace}/");
+            all.extend(self.0.keys().filter(|title| title.starts_with(&prefix)).cloned());
+        }
+        ensure!(!all.is_empty(), "nothing was found in the namespace {namespace:?}: see `litek8s tree`");
+        Ok(all)
+    }
+
     fn find(&self, cluster: &Snapshot, namespace: &str, target: &str) -> anyhow::Result<String> {
         let (word, _) = target
             .split_once('/')
             .with_context(|| format!("give KIND/NAME or a URL, such as svc/{target} or http://{target}"))?;
         let Some((kind, name)) = split_kind(target) else {
             let known: Vec<&str> = KINDS.iter().map(|(_, short)| *short).collect();
-            bail!("doctor does not follow {word:?}: give one of {}", known.join(", "));
+            bail!(
+                "doctor does not follow {word:?}: give a URL with its scheme, or one of {}",
+                known.join(", ")
+            );
         };
         require(cluster, kind)?;
+        // A Deployment stands for its ReplicaSets.
+        let set = cluster.replica_sets.named(namespace, name).filter(|_| kind == "ReplicaSet");
+        let owner = set.and_then(|set| controller(&set.metadata)).filter(|owner| owner.kind == "Deployment");
+        let (kind, name) = owner.map_or((kind, name), |owner| ("Deployment", owner.name.as_str()));
         let titles = [format!("{kind} {name}"), format!("{kind} {namespace}/{name}")];
         titles.into_iter().find(|title| self.0.contains_key(title)).with_context(|| {
             let (before, after) = (format!("{kind} "), format!("/{name}"));
@@ -142,15 +161,16 @@ fn selected_by(cluster: &Snapshot, workloads: &[Workload<'_>], object: &str) -> 
 }
 
 /// Narrows a report to the objects that `target`, a `KIND/NAME` or a URL, depends on, the nearest first.
+/// Without a target, all objects of the namespace are followed.
 pub(crate) fn follow(
     mut report: Report,
     cluster: &Snapshot,
     namespace: &str,
-    target: &str,
+    target: Option<&str>,
 ) -> anyhow::Result<Report> {
     let workloads = workloads::all(cluster);
     let mut graph = Graph::of(cluster, &workloads);
-    let start = if target.contains("://") {
+    let mut chain = if let Some(target) = target.filter(|target| target.contains("://")) {
         let (entry, route) = url::entry(cluster, namespace, target)?;
         if let (Some((ingress, backend)), Some(needs)) = (route, graph.0.get_mut(&entry)) {
             let backends: BTreeSet<String> = ingresses::services(ingress).collect();
@@ -158,11 +178,13 @@ pub(crate) fn follow(
             needs.push(ingresses::service_title(ingress, backend));
             ingresses::keep_backend(cluster, ingress, backend, &mut report);
         }
-        entry
+        vec![entry]
+    } else if let Some(target) = target {
+        vec![graph.find(cluster, namespace, target)?]
     } else {
-        graph.find(cluster, namespace, target)?
+        graph.all_in(cluster, namespace)?
     };
-    let (mut chain, mut seen, mut next) = (vec![start.clone()], BTreeSet::from([start]), 0_usize);
+    let (mut seen, mut next) = (BTreeSet::from_iter(chain.clone()), 0_usize);
     while let Some(object) = chain.get(next) {
         let mut needs = selected_by(cluster, &workloads, object).unwrap_or_default();
         needs.extend(graph.0.get(object).into_iter().flatten().cloned());

@@ -21,8 +21,8 @@ pub struct Options {
     /// Only what this depends on: KIND/NAME, such as deploy/web, or the URL of an Ingress or a Service
     #[arg(conflicts_with = "local")]
     pub target: Option<String>,
-    /// The target's namespace; that of the kubeconfig by default
-    #[arg(long, short, value_name = "NAME", requires = "target")]
+    /// The target's namespace; that of the kubeconfig by default. Without a target, only this namespace is checked
+    #[arg(long, short, value_name = "NAME", conflicts_with = "local")]
     pub namespace: Option<String>,
     /// The kubeconfig to use.
     #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
@@ -70,10 +70,11 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     if options.local {
         return Ok(of_agent(local::ask().await));
     }
+    let is_narrow = options.target.is_some() || options.namespace.is_some();
     let names_cluster = options.kubeconfig.is_some() || litek8s_cli::Overrides::get().context.is_some();
     let client = match litek8s_controllers::inspect::client(options.kubeconfig.clone()).await {
         Ok(client) => client,
-        Err(error) if names_cluster || options.target.is_some() => return Err(error),
+        Err(error) if names_cluster || is_narrow => return Err(error),
         Err(error) => match local::ask().await {
             Ok(None) => bail!("{}, and {error:#}", local::NO_AGENT),
             asked => return Ok(of_agent(asked)),
@@ -94,12 +95,17 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         (false, true) => Mode::Connect,
     };
     let namespace = options.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
-    let of_target = options.target.is_some().then_some(namespace.as_str());
+    let of_target = is_narrow.then_some(namespace.as_str());
     let (report, cluster) = examine(client, mode, options.agent_namespace.clone(), of_target).await;
-    if let (Some(target), Some(cluster)) = (&options.target, &cluster) {
-        return chain::follow(report, cluster, &namespace, target);
+    if let Some(cluster) = cluster.as_ref().filter(|_| is_narrow) {
+        return chain::follow(report, cluster, &namespace, options.target.as_deref());
     }
     let mut report = report.finish();
+    if cluster.is_some_and(|cluster| cluster.pods.complete().is_err_and(|failure| failure.is_forbidden())) {
+        for finding in report.findings.iter_mut().filter(|found| found.reason == "Forbidden") {
+            finding.cure.push_str(", or check one namespace with -n NAME");
+        }
+    }
     if let (Some(target), Some(why)) = (&options.target, report.findings.first()) {
         bail!("failed to follow {target}: {}; {}", why.message, why.cure);
     }

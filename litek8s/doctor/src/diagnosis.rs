@@ -43,6 +43,6 @@ impl Diagnosis {
     /// If the target names no object.
     pub fn follow(&self, namespace: &str, target: &str) -> anyhow::Result<Report> {
         let Some(cluster) = &self.cluster else { return Ok(self.report()) };
-        chain::follow(self.ungrouped.clone(), cluster, namespace, target)
+        chain::follow(self.ungrouped.clone(), cluster, namespace, Some(target))
     }
 }

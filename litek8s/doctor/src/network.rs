@@ -1,10 +1,11 @@
 //! The mesh, its relays and the VIPs, which the controllers' own code judges.
 
+use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{is_client, placed_title, title, users};
 use litek8s_controllers::inspect::request::Failure;
 use litek8s_controllers::inspect::{MeshDiagnosis, Reported, VipDiagnosis};
-use litek8s_crds::MeshPeer;
+use litek8s_crds::{MeshPeer, names};
 
 use crate::services::served;
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -27,6 +28,7 @@ pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
         report.degrade(Area::Mesh, Severity::Unchecked);
     }
     report.findings.extend_from_slice(&cluster.mesh.findings);
+    report.findings.extend(nodes.iter().filter_map(unknown_relay_value));
     if let Some(peers) =
         report.need(&cluster.mesh_peers, Area::Mesh, "MeshPeers").filter(|peers| !peers.is_empty())
     {
@@ -37,6 +39,13 @@ pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
         report.summarize(Area::Mesh, format!("{} of {} peers connected", connected.count(), peers.len()));
         report.findings.extend(peers.iter().flat_map(Reported::findings));
     }
+}
+
+fn unknown_relay_value(node: &Node) -> Option<Finding> {
+    let label = names::LABEL_RELAY;
+    let value = node.labels().get(label).filter(|value| !["true", "false"].contains(&value.as_str()))?;
+    let message = format!("the label {label} is {value:?}, which means nothing: true or false");
+    Some(Finding::new(Severity::Warning, Area::Relays, title(node), "UnknownLabelValue", message))
 }
 
 pub(crate) fn check_vips(vips: Result<VipDiagnosis, Failure>, cluster: &Snapshot, report: &mut Report) {

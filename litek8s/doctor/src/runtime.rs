@@ -54,6 +54,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         }
     }
     report.findings.extend(pods.iter().filter_map(pods::failed_for_good));
+    report.chain_only.extend(pods.iter().filter_map(pods::failed_under_controller));
 }
 
 #[cfg(test)]

@@ -78,6 +78,10 @@ fn manifest(namespace: &str, line: &str) -> String {
         }
         "DaemonSet" => ("apps/v1", selected),
         "Job" => ("batch/v1", format!("backoffLimit: 0, {template}")),
+        "CronJob" => (
+            "batch/v1",
+            format!("schedule: '@yearly', jobTemplate: {{spec: {{backoffLimit: 0, {template}}}}}"),
+        ),
         "Ingress" | "NetworkPolicy" => ("networking.k8s.io/v1", spec),
         _ => ("v1", spec),
     };
@@ -111,7 +115,8 @@ fn apply(cluster: &Cluster, cases: &[Case]) -> Result<()> {
         "--for=jsonpath={.status.used}",
         "--timeout=60s",
     ])?;
-    cluster.kubectl.apply(&rest.concat()).map(drop)
+    cluster.kubectl.apply(&rest.concat())?;
+    cluster.kubectl.ok(&["create", "job", "run", "-n", "cron", "--from=cronjob/web"]).map(drop)
 }
 
 /// What is wrong with a case's findings.
@@ -183,6 +188,7 @@ fn chains_claim_no_more_than_was_seen(cluster: &Cluster, admin: &Operator<'_>) -
         ("--no-probes svc/web -n zero-service", "\n\nlook   Deployment zero-service/web: NoPodWanted"),
         ("--no-probes job/web -n dns-crash", "\n\nlook   NetworkPolicy dns-crash/web: DNSDropped"),
         ("--no-probes http://g.example", "ok     Ingress one-route/web"),
+        ("--no-probes -n cron", "look   Pod cron/run-"),
         ("--no-probes http://h.example", "\n\nlook   Ingress one-route/web: NoBackend"),
     ] {
         admin.reads(&format!("doctor {arguments}"), true, &[expected])?;
@@ -210,5 +216,9 @@ fn chains_claim_no_more_than_was_seen(cluster: &Cluster, admin: &Operator<'_>) -
         &["allowed: ", "taken to be outside"],
     )?;
     let parts = ["\n\nlook   Deployment quota/web: FailedCreate", "also forbidden: "];
+    dev.reads("doctor", true, &["with -n NAME"])?;
+    dev.reads("doctor -n quota", true, &parts)?;
+    let set = cluster.kubectl.ok(&["get", "replicasets", "-n", "quota", "-o", "name"])?;
+    dev.reads(&format!("doctor -n quota {}", set.trim()), true, &parts)?;
     dev.reads("doctor deploy/web -n quota", true, &parts).map(drop)
 }

@@ -163,6 +163,19 @@ fn keeps_ending(
     Some(finding(pod, "CrashLoopBackOff", message, cure))
 }
 
+/// A failed pod is its controller's matter, and yet is not to be called well.
+pub(super) fn failed_under_controller(pod: &Pod) -> Option<Finding> {
+    pod.status.as_ref().filter(|status| status.phase.as_deref() == Some("Failed"))?;
+    let owner = controller(&pod.metadata)?;
+    let found = finding(
+        pod,
+        "PodFailed",
+        format!("it has failed: {}", pod_state(pod)),
+        kubectl("describe pod", pod, ""),
+    );
+    Some(found.following([format!("{} {}/{}", owner.kind, pod.namespace()?, owner.name)]))
+}
+
 /// A pod that has failed, and that no controller replaces.
 pub(super) fn failed_for_good(pod: &Pod) -> Option<Finding> {
     let status = pod.status.as_ref().filter(|status| status.phase.as_deref() == Some("Failed"))?;
