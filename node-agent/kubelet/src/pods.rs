@@ -21,11 +21,12 @@ use litek8s_podspec::Resources;
 use litek8s_runtime::Sandbox;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
+use tracing::Instrument;
 
 use crate::admission::{Demand, Room, Verdict, has_started, is_resized, resize_rank, with_resources_of};
 use crate::eviction::Pressure;
 use crate::host::{Host, PODS};
-use crate::pod::{is_ending, pod_spec, uid};
+use crate::pod::{is_ending, name, namespace, pod_spec, uid};
 use crate::worker::{Desired, Source, Worker};
 use crate::{checkpoint, config};
 
@@ -300,8 +301,9 @@ impl Pods {
 
     fn spawn(&mut self, worker: Worker, desired: Desired) -> &mut Admitted {
         let (uid, demand) = (uid(&desired.pod).to_owned(), Demand::of(&desired.pod));
+        let span = tracing::info_span!("pod", namespace = namespace(&desired.pod), name = name(&desired.pod));
         let (desired, receiver) = watch::channel(desired);
-        let (work, key) = (Box::pin(worker.run(receiver)), uid.clone());
+        let (work, key) = (Box::pin(worker.run(receiver)).instrument(span), uid.clone());
         self.workers.spawn(async move {
             work.await;
             key

@@ -24,6 +24,7 @@ use litek8s_runtime::{Sandbox, SandboxStatus};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use crate::checkpoint;
 use crate::devices;
@@ -156,16 +157,17 @@ impl Worker {
     pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>) {
         let slot = self.wait_for_turn(&mut desired).await;
         Box::pin(self.wait_for_server(&mut desired)).await;
-        self.tasks.spawn(self.sync_in_background());
+        self.tasks.spawn(self.sync_in_background().in_current_span());
         let (reports, mut to_write) = watch::channel(None);
         let had_address = self.desired.pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some());
         let client = self.host.client.clone();
-        self.tasks.spawn(async move {
+        let write_status = async move {
             status_writer::wait_for_start(&mut to_write).await;
             drop(slot);
             status_writer::run(client, had_address, to_write).await;
             Done::Nothing
-        });
+        };
+        self.tasks.spawn(write_status.in_current_span());
         let mut images = self.host.images.changed();
         let mut volumes = self.volumes.recovered();
         let (mut devices, uses_devices) =
@@ -175,7 +177,7 @@ impl Worker {
         loop {
             self.observe().await;
             let start = Instant::now();
-            let wake_in = self.sync(&reports).await;
+            let wake_in = self.sync(&reports).instrument(tracing::debug_span!("sync")).await;
             self.host.metrics.pod_synced(start.elapsed());
             if self.desired.source == Source::Gone && self.release == Release::Done {
                 return self.remove().await;

@@ -8,6 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
 use litek8s_pod_worker::{Action, Event, Failure, Kill, PulledImage, Record};
 use litek8s_runtime::{Sandbox, Signal};
+use tracing::Instrument;
 
 use super::operations::Operations;
 use super::{Release, Worker};
@@ -190,7 +191,8 @@ impl Worker {
     }
 
     fn spawn(&mut self, key: Option<TaskKey>, task: impl Future<Output = Done> + Send + 'static) {
-        let handle = self.tasks.spawn(Box::pin(task) as futures::future::BoxFuture<'static, Done>);
+        let handle =
+            self.tasks.spawn(Box::pin(task.in_current_span()) as futures::future::BoxFuture<'static, Done>);
         self.cancellable.extend(key.map(|key| (key, handle)));
     }
 
