@@ -37,8 +37,8 @@ export function shortened(text, length) {
 const NAT = {
   Open: "no NAT",
   Firewalled: "firewall",
-  EndpointIndependent: "easy NAT",
-  EndpointDependent: "hard NAT",
+  EndpointIndependent: "cone NAT",
+  EndpointDependent: "symmetric NAT",
   UDPBlocked: "UDP blocked",
 };
 

@@ -40,7 +40,7 @@ const MIN_GROUP = 5;
  */
 
 /**
- * The nodes that account for most broken and relayed pairs, broken first. One hard NAT among 100 nodes makes 99 pairs.
+ * The nodes that account for most broken and relayed pairs, broken first. One symmetric NAT among 100 nodes makes 99 pairs.
  * @param {Link[]} links @param {Set<string>} down The nodes that are not ready, whose pairs need no other cause.
  * @returns {Group[]}
  */
