@@ -149,6 +149,13 @@ async fn traffic_outlives_the_agent_and_its_restart_writes_nothing() -> Result<(
     ensure!(failed.is_empty(), "{} failed beside {answered}: {failed:#?}", failed.len());
     let touched = watch.touched(&ADDRESSES[..2])?;
     ensure!(touched.is_empty(), "touched:\n{}", touched.join("\n"));
+
+    // The watch does report changes of its first and last moment.
+    let watch = KernelWatch::start(&cluster, &node)?;
+    let changes = "ip route add blackhole 198.18.0.1 && nft add table inet other-198.18.0.1";
+    cluster.run(&node, &["sh", "-c", changes])?;
+    let touched = watch.touched(&["198.18.0.1"])?;
+    ensure!(touched.len() == 2, "{touched:?}");
     cluster.passed()
 }
 

@@ -12,7 +12,7 @@ mod sharing;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::{Background, Cluster, Counters, Traffic, within};
+use litek8s_compat::{Background, Cluster, Counters, KernelWatch, Traffic, within};
 use litek8s_lab::{Layout, Member, Role};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -138,7 +138,7 @@ impl Site {
     /// The router's routes do not change, and no request fails, while an agent is stopped or killed and started again.
     async fn restart_loses_nothing(&self, node: &Member) -> Result<()> {
         let Self { cluster, .. } = self;
-        let monitor = cluster.start(&Member::Outside, &["ip", "monitor", "route"])?;
+        let watch = KernelWatch::start(cluster, &Member::Outside)?;
         let clients = TARGETS.map(|target| {
             Traffic::patient(&cluster.lab, &Member::Outside, &format!("http://{target}/"), None)
         });
@@ -162,11 +162,8 @@ impl Site {
             clients.iter().try_for_each(|client| client.await_answers(20))?;
         }
         let failures: Vec<String> = clients.into_iter().flat_map(|client| client.stop().1).collect();
-        let changes = monitor.stop()?;
-        ensure!(
-            failures.is_empty() && !VIPS.iter().any(|vip| changes.contains(vip)),
-            "{failures:?}\n{changes}"
-        );
+        let changes = watch.touched(&VIPS)?;
+        ensure!(failures.is_empty() && changes.is_empty(), "{failures:?}\n{changes:#?}");
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 mod long {
     use anyhow::{Result, ensure};
-    use litek8s_compat::within;
+    use litek8s_compat::{KernelWatch, within};
     use litek8s_lab::Member;
     use serde_json::json;
 
@@ -14,7 +14,7 @@ mod long {
         let (site, _router) = Site::start("bgpshare", 2, routers::bird, SAMPLE).await?;
         let Site { cluster, nodes } = &site;
         site.await_served_by(nodes)?;
-        let monitor = cluster.start(&Member::Outside, &["ip", "monitor", "route"])?;
+        let watch = KernelWatch::start(cluster, &Member::Outside)?;
         cluster.kubectl.ok(&["annotate", "service/web", "metallb.io/allow-shared-ip=web"])?;
         let second = |port: u16| {
             let service = json!({
@@ -48,8 +48,8 @@ mod long {
         })?;
         second(80)?;
         site.await_served_by(nodes)?;
-        let changes = monitor.stop()?;
-        ensure!(!VIPS.iter().any(|vip| changes.contains(vip)), "{changes}");
+        let changes = watch.touched(&VIPS)?;
+        ensure!(changes.is_empty(), "{changes:#?}");
         cluster.passed()
     }
 }
