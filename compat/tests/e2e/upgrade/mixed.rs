@@ -1,12 +1,13 @@
 //! A node dies while another still runs the agent of a release, which reports nothing about its peers. The release must
 //! be one that runs pods.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, litek8s, within};
 use litek8s_lab::{Lab, LabOptions, Layout, Member, Role, Runtime};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::failures::{await_served, pods_on, service, verdict, web_on_every_node};
 
@@ -59,5 +60,17 @@ async fn a_death_beside_a_released_agent_evicts_no_healthy_pod() -> Result<()> {
     cluster.await_agent(&OLD)?;
     undisturbed(OBSERVATION / 2)?;
     served()?;
+    // The kernel does not change the priority of an existing chain.
+    let (upgraded, new) = (base_chains(&cluster, &OLD)?, base_chains(&cluster, &NEW)?);
+    ensure!(!new.is_empty() && upgraded == new, "the upgraded node has {upgraded:#?}, a new one {new:#?}");
     cluster.passed()
+}
+
+/// The table, name, hook and priority of each base chain.
+fn base_chains(cluster: &Cluster, node: &Member) -> Result<BTreeSet<String>> {
+    let listed: Value = serde_json::from_str(&cluster.run(node, &["nft", "--json", "list", "chains"])?)?;
+    let chains = listed["nftables"].as_array().into_iter().flatten().map(|item| &item["chain"]);
+    let describe =
+        |chain: &Value| ["table", "name", "hook", "prio"].map(|key| chain[key].to_string()).join(" ");
+    Ok(chains.filter(|chain| chain["hook"].is_string()).map(describe).collect())
 }
