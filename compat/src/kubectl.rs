@@ -51,6 +51,8 @@ impl Kubectl {
         let home = self.kubeconfig.parent().unwrap_or(Path::new("/"));
         command.args(arguments).env("KUBECONFIG", &self.kubeconfig).env("HOME", home);
         command.env("KUBECACHEDIR", home.join("kubectl-cache"));
+        // Go's garbage collector takes a quarter of a short run's processor time. Here it runs only at the limit.
+        command.env("GOGC", "off").env("GOMEMLIMIT", "256MiB");
         command
     }
 
