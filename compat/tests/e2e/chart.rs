@@ -219,28 +219,6 @@ async fn the_chart_serves_the_sample_through_upgrade_and_rollback_and_leaves_cle
 }
 
 #[tokio::test]
-async fn gateways_of_the_chart_carry_traffic_or_refuse_it() -> Result<()> {
-    let files = tempfile::tempdir()?;
-    let (cluster, _helm) = installed("chartgate", 3, CHART).await?;
-    let suite = Suite::start(&cluster, files.path())?;
-    let mut place = Place::on(cluster).await?;
-    place.cluster.kubectl.apply(&gateway("edge", "198.51.100.0/24").to_string())?;
-    place.await_nodes("edge", "3/3").with_context(|| suite.logs())?;
-    let leaks = place.leaks()?;
-    place.await_refused().with_context(|| suite.logs())?;
-    let first = place.add_pod(1, "first").await?;
-    place.await_seen(&first).with_context(|| suite.logs())?;
-    let second = place.add_pod(2, "second").await?;
-    place.delete_pod("first")?;
-    place.await_seen(&second).with_context(|| suite.logs())?;
-    place.delete_pod("second")?;
-    place.await_refused().with_context(|| suite.logs())?;
-    ensure!(leaks.read(&place.cluster, "leaked")? == 0, "something left by the default route");
-    suite.stop(&place.cluster)?;
-    place.cluster.passed()
-}
-
-#[tokio::test]
 async fn the_second_of_two_controllers_takes_over() -> Result<()> {
     let files = tempfile::tempdir()?;
     let (cluster, _helm) = installed("chartlead", 2, CHART).await?;
@@ -328,4 +306,30 @@ fn documented_metrics(cluster: &Cluster, suite: &Suite) -> Result<()> {
     }
     ensure!(told.contains("litek8s_vip_addresses{state=\"ready\"} 4"), "{told}");
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn gateways_of_the_chart_carry_traffic_or_refuse_it() -> Result<()> {
+        let files = tempfile::tempdir()?;
+        let (cluster, _helm) = installed("chartgate", 3, CHART).await?;
+        let suite = Suite::start(&cluster, files.path())?;
+        let mut place = Place::on(cluster).await?;
+        place.cluster.kubectl.apply(&gateway("edge", "198.51.100.0/24").to_string())?;
+        place.await_nodes("edge", "3/3").with_context(|| suite.logs())?;
+        let leaks = place.leaks()?;
+        place.await_refused().with_context(|| suite.logs())?;
+        let first = place.add_pod(1, "first").await?;
+        place.await_seen(&first).with_context(|| suite.logs())?;
+        let second = place.add_pod(2, "second").await?;
+        place.delete_pod("first")?;
+        place.await_seen(&second).with_context(|| suite.logs())?;
+        place.delete_pod("second")?;
+        place.await_refused().with_context(|| suite.logs())?;
+        ensure!(leaks.read(&place.cluster, "leaked")? == 0, "something left by the default route");
+        suite.stop(&place.cluster)?;
+        place.cluster.passed()
+    }
 }

@@ -63,55 +63,59 @@ pub(super) fn pod(node: &Member) -> Member {
     Member::Pod(node.to_string())
 }
 
-#[tokio::test]
-async fn the_chart_is_the_pod_network_of_a_cluster_without_one() -> Result<()> {
-    let files = tempfile::tempdir()?;
-    let values = ["mesh.enabled=true,mesh.clusterCIDR={10.42.0.0/16}"];
-    let (cluster, helm) = installed_with("chartmesh", 2, CHART, &values).await?;
-    let suite = Suite::start(&cluster, files.path())?;
-    let nodes = [1, 2].map(Member::Node);
-    let addresses: Vec<String> = nodes
-        .iter()
-        .map(|node| connect(&cluster, node, files.path()))
-        .collect::<Result<_>>()
-        .with_context(|| suite.logs())?;
-    ensure!(addresses == ["10.42.0.2", "10.42.1.2"], "{addresses:?}");
-    let _web = cluster.responder(&pod(&nodes[1]), 80)?;
-    let ask = |from: &Member, url: &str| eventually("an answer", || cluster.ask(from, url, None));
-    let seen =
-        ask(&pod(&nodes[0]), &format!("http://{}/client", addresses[1])).with_context(|| suite.logs())?;
-    ensure!(seen == addresses[0], "a pod sees {seen}, not the other's address");
-    ask(&nodes[0], &format!("http://{}/", addresses[1]))?;
-    // Packets that leave the cluster are masqueraded with the node's address.
-    let _outside = cluster.responder(&Member::Outside, 8080)?;
-    let seen = ask(&pod(&nodes[0]), "http://192.0.2.254:8080/client")?;
-    ensure!(seen == "192.0.2.1", "outside sees {seen}");
-    eventually("the word of a direct way", || {
-        let node = cluster.kubectl.json(&["get", "node", "node-1"])?;
-        let routes = node["metadata"]["annotations"]["litek8s.dev/wireguard-routes"].as_str();
-        ensure!(routes == Some(r#"{"node-2":"direct"}"#), "{routes:?}");
-        Ok(())
-    })?;
-    // Docker on a node: the mesh's probes still pass, and the pods' packets do not.
-    cluster.run(&nodes[0], &["iptables", "-P", "FORWARD", "DROP"])?;
-    let pings = cluster.start(&pod(&nodes[0]), &["ping", "-q", "-i0.2", "-w300", &addresses[1]])?;
-    within(Duration::from_secs(60), "the firewall to be named", || {
-        let (text, _) = super::questions::vip(&cluster, &["doctor"])?;
-        ensure!(text.contains("WRONG  Node node-1: FirewallDrops"), "{text}");
-        Ok(())
-    })?;
-    drop(pings);
-    suite.stop(&cluster)?;
+mod long {
+    use super::*;
 
-    let clean = ["--reuse-values", "--set", "agent.cleanup=true,controllers.replicas=0"];
-    helm.ok(&[&["upgrade", "suite", CHART, "-n", NAMESPACE][..], &clean].concat())?;
-    let suite = Suite::start(&cluster, files.path())?;
-    for node in &nodes {
-        let links = cluster.run(node, &["ip", "-br", "link"])?;
-        let tables = cluster.run(node, &["nft", "list", "tables"])?;
-        ensure!(!links.contains("litek8s") && !tables.contains("litek8s"), "{node}: {links}{tables}");
-        ensure!(!files.path().join(node.to_string()).join(CONFIGURATION).exists(), "{node}");
+    #[tokio::test]
+    async fn the_chart_is_the_pod_network_of_a_cluster_without_one() -> Result<()> {
+        let files = tempfile::tempdir()?;
+        let values = ["mesh.enabled=true,mesh.clusterCIDR={10.42.0.0/16}"];
+        let (cluster, helm) = installed_with("chartmesh", 2, CHART, &values).await?;
+        let suite = Suite::start(&cluster, files.path())?;
+        let nodes = [1, 2].map(Member::Node);
+        let addresses: Vec<String> = nodes
+            .iter()
+            .map(|node| connect(&cluster, node, files.path()))
+            .collect::<Result<_>>()
+            .with_context(|| suite.logs())?;
+        ensure!(addresses == ["10.42.0.2", "10.42.1.2"], "{addresses:?}");
+        let _web = cluster.responder(&pod(&nodes[1]), 80)?;
+        let ask = |from: &Member, url: &str| eventually("an answer", || cluster.ask(from, url, None));
+        let seen =
+            ask(&pod(&nodes[0]), &format!("http://{}/client", addresses[1])).with_context(|| suite.logs())?;
+        ensure!(seen == addresses[0], "a pod sees {seen}, not the other's address");
+        ask(&nodes[0], &format!("http://{}/", addresses[1]))?;
+        // Packets that leave the cluster are masqueraded with the node's address.
+        let _outside = cluster.responder(&Member::Outside, 8080)?;
+        let seen = ask(&pod(&nodes[0]), "http://192.0.2.254:8080/client")?;
+        ensure!(seen == "192.0.2.1", "outside sees {seen}");
+        eventually("the word of a direct way", || {
+            let node = cluster.kubectl.json(&["get", "node", "node-1"])?;
+            let routes = node["metadata"]["annotations"]["litek8s.dev/wireguard-routes"].as_str();
+            ensure!(routes == Some(r#"{"node-2":"direct"}"#), "{routes:?}");
+            Ok(())
+        })?;
+        // Docker on a node: the mesh's probes still pass, and the pods' packets do not.
+        cluster.run(&nodes[0], &["iptables", "-P", "FORWARD", "DROP"])?;
+        let pings = cluster.start(&pod(&nodes[0]), &["ping", "-q", "-i0.2", "-w300", &addresses[1]])?;
+        within(Duration::from_secs(60), "the firewall to be named", || {
+            let (text, _) = crate::questions::vip(&cluster, &["doctor"])?;
+            ensure!(text.contains("WRONG  Node node-1: FirewallDrops"), "{text}");
+            Ok(())
+        })?;
+        drop(pings);
+        suite.stop(&cluster)?;
+
+        let clean = ["--reuse-values", "--set", "agent.cleanup=true,controllers.replicas=0"];
+        helm.ok(&[&["upgrade", "suite", CHART, "-n", NAMESPACE][..], &clean].concat())?;
+        let suite = Suite::start(&cluster, files.path())?;
+        for node in &nodes {
+            let links = cluster.run(node, &["ip", "-br", "link"])?;
+            let tables = cluster.run(node, &["nft", "list", "tables"])?;
+            ensure!(!links.contains("litek8s") && !tables.contains("litek8s"), "{node}: {links}{tables}");
+            ensure!(!files.path().join(node.to_string()).join(CONFIGURATION).exists(), "{node}");
+        }
+        suite.stop(&cluster)?;
+        cluster.passed()
     }
-    suite.stop(&cluster)?;
-    cluster.passed()
 }

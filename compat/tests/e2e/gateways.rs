@@ -208,38 +208,6 @@ async fn traffic_goes_through_the_gateways_pods_or_nowhere() -> Result<()> {
 }
 
 #[tokio::test]
-async fn traffic_of_ipv6_goes_through_the_gateways_pods_or_nowhere() -> Result<()> {
-    let mut place = Place::up("gatewaysix").await?;
-    let own = six(&place.client_address);
-    let seen_as = |place: &Place, address: &str| {
-        eventually(&format!("the client to be seen as {address}"), || {
-            let seen = place.cluster.ask(&place.client, WHO_V6, None)?;
-            ensure!(seen == address, "seen as {seen}");
-            Ok(())
-        })
-    };
-    seen_as(&place, &own)?;
-    place.cluster.kubectl.apply(&gateway("edge", "2001:db8:51::/48").to_string())?;
-    place.await_nodes("edge", "3/3")?;
-    let leaked = format!("ip6 daddr 2001:db8:51::1 ip6 saddr {own}");
-    let leaks = Counters::new(&place.cluster, &Member::Outside, "prerouting", &[("leaked", &leaked)])?;
-    let first = six(&place.add_pod(1, "first").await?);
-    seen_as(&place, &first)?;
-    let second = six(&place.add_pod(2, "second").await?);
-    seen_as(&place, &second)?;
-    seen_as(&place, &first)?;
-    // The other address family is not routed through the gateway.
-    ensure!(place.cluster.answer(&place.client, WHO)? == place.client_address);
-    for pod in ["first", "second"] {
-        place.cluster.lab.remove_pod(pod)?;
-        place.delete_pod(pod)?;
-    }
-    place.await_refusal(WHO_V6, "Network is unreachable")?;
-    ensure!(leaks.read(&place.cluster, "leaked")? == 0, "something left by the default route");
-    place.cluster.passed()
-}
-
-#[tokio::test]
 async fn no_packet_takes_the_default_route_wherever_an_agent_dies() -> Result<()> {
     let mut place = Place::up("gatewaycrash").await?;
     place.cluster.kubectl.apply(&gateway("edge", "198.51.100.0/24").to_string())?;
@@ -319,4 +287,40 @@ async fn a_refusal_says_where_and_why() -> Result<()> {
     place.await_nodes("edge", "3/3")?;
     ensure!(place.cluster.run(&node, &["ip", "rule"])?.contains("to 172.30.0.0/16 fwmark 0/0x7f lookup 200"));
     place.cluster.passed()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn traffic_of_ipv6_goes_through_the_gateways_pods_or_nowhere() -> Result<()> {
+        let mut place = Place::up("gatewaysix").await?;
+        let own = six(&place.client_address);
+        let seen_as = |place: &Place, address: &str| {
+            eventually(&format!("the client to be seen as {address}"), || {
+                let seen = place.cluster.ask(&place.client, WHO_V6, None)?;
+                ensure!(seen == address, "seen as {seen}");
+                Ok(())
+            })
+        };
+        seen_as(&place, &own)?;
+        place.cluster.kubectl.apply(&gateway("edge", "2001:db8:51::/48").to_string())?;
+        place.await_nodes("edge", "3/3")?;
+        let leaked = format!("ip6 daddr 2001:db8:51::1 ip6 saddr {own}");
+        let leaks = Counters::new(&place.cluster, &Member::Outside, "prerouting", &[("leaked", &leaked)])?;
+        let first = six(&place.add_pod(1, "first").await?);
+        seen_as(&place, &first)?;
+        let second = six(&place.add_pod(2, "second").await?);
+        seen_as(&place, &second)?;
+        seen_as(&place, &first)?;
+        // The other address family is not routed through the gateway.
+        ensure!(place.cluster.answer(&place.client, WHO)? == place.client_address);
+        for pod in ["first", "second"] {
+            place.cluster.lab.remove_pod(pod)?;
+            place.delete_pod(pod)?;
+        }
+        place.await_refusal(WHO_V6, "Network is unreachable")?;
+        ensure!(leaks.read(&place.cluster, "leaked")? == 0, "something left by the default route");
+        place.cluster.passed()
+    }
 }

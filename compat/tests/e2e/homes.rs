@@ -272,33 +272,6 @@ async fn homes_that_cannot_reach_each_other_are_relayed_until_they_can() -> Resu
     mesh.cluster.passed()
 }
 
-/// Usual consumer routers: hole punching connects every pair directly, without any forwarded port.
-#[tokio::test]
-async fn homes_behind_all_usual_routers_reach_each_other_directly() -> Result<()> {
-    let accepting = |nodes| Home { nodes, accepts_input: true, ..Home::default() };
-    let behind_provider = Home { behind: Some(4), ..home(Nat::PortRestricted) };
-    let provider = Home { nodes: 0, ..Home::default() };
-    let homes = vec![accepting(2), accepting(1), home(Nat::Firewall), provider, behind_provider];
-    let nodes = [1, 2, 3, 4, 5].map(Member::Node);
-    let mesh = Mesh::up("meshpunch", Layout { homes, ..Layout::homes() }, &nodes).await?;
-    mesh.all_ask()?;
-    for (place, one) in nodes.iter().enumerate() {
-        for other in &nodes[place + 1..] {
-            mesh.goes(one, other, "direct").with_context(|| format!("{one} and {other}"))?;
-        }
-    }
-    mesh.all_ask()?;
-    // Nodes behind the same router use their local network.
-    let seen = mesh.says(&nodes[0], "peers")?;
-    ensure!(seen["node-2"]["endpoint"] == "10.99.0.3:51820", "{seen}");
-    // Agents never offer a pod IP or an address of the mesh as an endpoint.
-    for node in nodes.iter().chain([&SERVER]) {
-        let offered = mesh.says(node, "endpoint")?.to_string();
-        ensure!(!offered.contains("10.42.") && !offered.contains("fd42:"), "{node}: {offered}");
-    }
-    mesh.cluster.passed()
-}
-
 /// One router uses another port for each destination (symmetric NAT), the other one does not: one end opens many ports,
 /// and the other one probes until it finds one of them.
 #[tokio::test]
@@ -319,72 +292,105 @@ async fn a_home_whose_router_shows_everybody_another_port_is_reached_directly() 
     mesh.cluster.passed()
 }
 
-/// Machines with public addresses: packet loss on one path makes that pair use a relay, and a machine that restarts
-/// with a new key is accepted by all others.
-#[tokio::test]
-async fn a_pair_that_loses_packets_is_relayed_and_a_node_comes_back_with_another_key() -> Result<()> {
-    let [one, two, three] = [1, 2, 3].map(Member::Node);
-    let mesh = Mesh::up("meshloss", Layout::lan(4), &[one.clone(), two.clone(), three.clone()]).await?;
-    mesh.cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
-    mesh.goes(&one, &two, "direct")?;
-    let (pair, bystander) = (mesh.pulse(&one, &two)?, mesh.pulse(&one, &three)?);
-    for cut in [&["--one-way"][..], &["--only", "payload"], &["--only", "large"]] {
-        mesh.dev(&[&["cut", "node-1", "node-2"][..], cut].concat())?;
-        mesh.goes(&one, &two, "via node-3").with_context(|| format!("{cut:?}"))?;
+mod long {
+    use super::*;
+
+    /// Usual consumer routers: hole punching connects every pair directly, without any forwarded port.
+    #[tokio::test]
+    async fn homes_behind_all_usual_routers_reach_each_other_directly() -> Result<()> {
+        let accepting = |nodes| Home { nodes, accepts_input: true, ..Home::default() };
+        let behind_provider = Home { behind: Some(4), ..home(Nat::PortRestricted) };
+        let provider = Home { nodes: 0, ..Home::default() };
+        let homes = vec![accepting(2), accepting(1), home(Nat::Firewall), provider, behind_provider];
+        let nodes = [1, 2, 3, 4, 5].map(Member::Node);
+        let mesh = Mesh::up("meshpunch", Layout { homes, ..Layout::homes() }, &nodes).await?;
+        mesh.all_ask()?;
+        for (place, one) in nodes.iter().enumerate() {
+            for other in &nodes[place + 1..] {
+                mesh.goes(one, other, "direct").with_context(|| format!("{one} and {other}"))?;
+            }
+        }
+        mesh.all_ask()?;
+        // Nodes behind the same router use their local network.
+        let seen = mesh.says(&nodes[0], "peers")?;
+        ensure!(seen["node-2"]["endpoint"] == "10.99.0.3:51820", "{seen}");
+        // Agents never offer a pod IP or an address of the mesh as an endpoint.
+        for node in nodes.iter().chain([&SERVER]) {
+            let offered = mesh.says(node, "endpoint")?.to_string();
+            ensure!(!offered.contains("10.42.") && !offered.contains("fd42:"), "{node}: {offered}");
+        }
+        mesh.cluster.passed()
+    }
+
+    /// Machines with public addresses: packet loss on one path makes that pair use a relay, and a machine that restarts
+    /// with a new key is accepted by all others.
+    #[tokio::test]
+    async fn a_pair_that_loses_packets_is_relayed_and_a_node_comes_back_with_another_key() -> Result<()> {
+        let [one, two, three] = [1, 2, 3].map(Member::Node);
+        let mesh = Mesh::up("meshloss", Layout::lan(4), &[one.clone(), two.clone(), three.clone()]).await?;
+        mesh.cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
+        mesh.goes(&one, &two, "direct")?;
+        let (pair, bystander) = (mesh.pulse(&one, &two)?, mesh.pulse(&one, &three)?);
+        for cut in [&["--one-way"][..], &["--only", "payload"], &["--only", "large"]] {
+            mesh.dev(&[&["cut", "node-1", "node-2"][..], cut].concat())?;
+            mesh.goes(&one, &two, "via node-3").with_context(|| format!("{cut:?}"))?;
+            pair.lives()?;
+            mesh.dev(&["heal", "node-1", "node-2"])?;
+            mesh.goes(&one, &two, "direct").with_context(|| format!("healed after {cut:?}"))?;
+        }
         pair.lives()?;
-        mesh.dev(&["heal", "node-1", "node-2"])?;
-        mesh.goes(&one, &two, "direct").with_context(|| format!("healed after {cut:?}"))?;
+        bystander.lives()?;
+
+        // A pair keeps its working relay when another one appears.
+        mesh.dev(&["cut", "node-1", "node-2"])?;
+        mesh.goes(&one, &two, "via node-3")?;
+        mesh.cluster.kubectl.ok(&["label", "node", "node-4", "litek8s.dev/relay=true"])?;
+        pair.lives()?;
+        mesh.goes(&one, &two, "via node-3")?;
+
+        // Two ends that reach only different relays are connected through both.
+        let apart = [["node-1", "node-4"], ["node-2", "node-3"], ["node-1", "node-2"]];
+        for [near, far] in apart {
+            mesh.dev(&["cut", near, far])?;
+        }
+        within(GUARD, "a way over two relays", || {
+            let ways =
+                [mesh.says(&one, "routes")?["node-2"].clone(), mesh.says(&two, "routes")?["node-1"].clone()];
+            ensure!(ways == ["via node-3", "via node-4"], "{ways:?}");
+            Ok(())
+        })?;
+        pair.answers_within(GUARD)?;
+        for [near, far] in apart {
+            mesh.dev(&["heal", near, far])?;
+        }
+        pair.lives()?;
+        mesh.goes(&one, &two, "direct")?;
+
+        let addresses = mesh
+            .cluster
+            .run(&pod(&two), &["ip", "-6", "-o", "addr", "show", "dev", "eth0", "scope", "global"])?;
+        let address = addresses.split_whitespace().nth(3).and_then(|network| network.split('/').next());
+        let address = address.with_context(|| format!("no IPv6 address of a pod: {addresses}"))?;
+        eventually("an answer by IPv6", || {
+            mesh.cluster.run(&pod(&one), &["ping", "-6", "-c1", "-W2", address])
+        })?;
+
+        // A machine is powered off and also loses its key. No other agent is restarted.
+        let key = |node: &Member| -> Result<String> {
+            let node = mesh.cluster.kubectl.json(&["get", "node", &node.to_string()])?;
+            let key = node["metadata"]["annotations"]["litek8s.dev/wireguard-public-key"].as_str();
+            Ok(key.unwrap_or_default().to_owned())
+        };
+        let old = key(&two)?;
+        mesh.switch_off(&two)?;
+        std::fs::remove_file(mesh.cluster.lab.state_dir(&two).join(KEY))?;
+        mesh.dev(&["start", "node-2"])?;
+        eventually("another key", || {
+            ensure!(key(&two)? != old, "{old}");
+            Ok(())
+        })?;
+        mesh.all_ask()?;
+        bystander.lives()?;
+        mesh.cluster.passed()
     }
-    pair.lives()?;
-    bystander.lives()?;
-
-    // A pair keeps its working relay when another one appears.
-    mesh.dev(&["cut", "node-1", "node-2"])?;
-    mesh.goes(&one, &two, "via node-3")?;
-    mesh.cluster.kubectl.ok(&["label", "node", "node-4", "litek8s.dev/relay=true"])?;
-    pair.lives()?;
-    mesh.goes(&one, &two, "via node-3")?;
-
-    // Two ends that reach only different relays are connected through both.
-    let apart = [["node-1", "node-4"], ["node-2", "node-3"], ["node-1", "node-2"]];
-    for [near, far] in apart {
-        mesh.dev(&["cut", near, far])?;
-    }
-    within(GUARD, "a way over two relays", || {
-        let ways =
-            [mesh.says(&one, "routes")?["node-2"].clone(), mesh.says(&two, "routes")?["node-1"].clone()];
-        ensure!(ways == ["via node-3", "via node-4"], "{ways:?}");
-        Ok(())
-    })?;
-    pair.answers_within(GUARD)?;
-    for [near, far] in apart {
-        mesh.dev(&["heal", near, far])?;
-    }
-    pair.lives()?;
-    mesh.goes(&one, &two, "direct")?;
-
-    let addresses = mesh
-        .cluster
-        .run(&pod(&two), &["ip", "-6", "-o", "addr", "show", "dev", "eth0", "scope", "global"])?;
-    let address = addresses.split_whitespace().nth(3).and_then(|network| network.split('/').next());
-    let address = address.with_context(|| format!("no IPv6 address of a pod: {addresses}"))?;
-    eventually("an answer by IPv6", || mesh.cluster.run(&pod(&one), &["ping", "-6", "-c1", "-W2", address]))?;
-
-    // A machine is powered off and also loses its key. No other agent is restarted.
-    let key = |node: &Member| -> Result<String> {
-        let node = mesh.cluster.kubectl.json(&["get", "node", &node.to_string()])?;
-        let key = node["metadata"]["annotations"]["litek8s.dev/wireguard-public-key"].as_str();
-        Ok(key.unwrap_or_default().to_owned())
-    };
-    let old = key(&two)?;
-    mesh.switch_off(&two)?;
-    std::fs::remove_file(mesh.cluster.lab.state_dir(&two).join(KEY))?;
-    mesh.dev(&["start", "node-2"])?;
-    eventually("another key", || {
-        ensure!(key(&two)? != old, "{old}");
-        Ok(())
-    })?;
-    mesh.all_ask()?;
-    bystander.lives()?;
-    mesh.cluster.passed()
 }

@@ -11,8 +11,6 @@ use super::vips::serving;
 
 const VIP: &str = "203.0.113.10";
 const OTHER: &str = "203.0.113.11";
-/// The number of rounds. Each rewrites the table five times.
-const ROUNDS: usize = 12;
 const CLIENTS: usize = 4;
 
 /// Waits until the node's table contains a text, or no longer contains it.
@@ -32,7 +30,12 @@ fn sources(cluster: &Cluster, sources: &[&str]) -> Result<()> {
 
 #[tokio::test]
 async fn no_connection_fails_while_the_table_is_written_anew() -> Result<()> {
-    let (cluster, _responders) = serving("vipreload", 1, &[VIP]).await?;
+    rewrite("vipreload", 3).await
+}
+
+/// Each round rewrites the table five times.
+async fn rewrite(name: &str, rounds: usize) -> Result<()> {
+    let (cluster, _responders) = serving(name, 1, &[VIP]).await?;
     let url = format!("http://{VIP}/");
     eventually("an answer", || cluster.ask_from_outside(&url))?;
     let clients: Vec<Traffic> = (0..CLIENTS)
@@ -40,7 +43,7 @@ async fn no_connection_fails_while_the_table_is_written_anew() -> Result<()> {
         .map(|_| Traffic::patient(&cluster.lab, &Member::Outside, &url, Some("198.51.100.1")))
         .collect::<Result<_>>()?;
     let other = list(&[service("other", &[OTHER]), endpoints("other", &[("node-1", "192.0.2.1")])]);
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         // Another VIP is added and removed.
         cluster.kubectl.apply(&other)?;
         table(&cluster, OTHER, true)?;
@@ -61,4 +64,13 @@ async fn no_connection_fails_while_the_table_is_written_anew() -> Result<()> {
         ensure!(failed.is_empty(), "{} connections failed beside {answered}: {failed:#?}", failed.len());
     }
     cluster.passed()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_connection_fails_in_many_rounds() -> Result<()> {
+        rewrite("vipreloadlong", 12).await
+    }
 }

@@ -32,68 +32,6 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-#[tokio::test]
-async fn churn_leaves_every_node_as_the_api_says_and_in_the_end_nothing() -> Result<()> {
-    let seed = seed("LITEK8S_SOAK_SEED", SEED)?;
-    let steps = number("LITEK8S_SOAK_STEPS").map_or(Ok(STEPS), usize::try_from)?;
-    println!("LITEK8S_SOAK_SEED={seed}");
-    let mut cluster = Cluster::up("soak", NODES).await?;
-    let mut pods = Vec::new();
-    for node in 1..=NODES {
-        let name = format!("soak-{node}");
-        let address = cluster.lab.add_pod(&Member::Node(node), &name).await?;
-        pods.push((name, address.to_string()));
-    }
-    let _outside = cluster.responder(&Member::Outside, 8080)?;
-    let responders: Result<Vec<_>> =
-        cluster.lab.topology().nodes().map(|node| cluster.responder(&node, 80)).collect();
-    let responders = responders?;
-    // Traffic in both directions creates conntrack entries that may have to be deleted.
-    let inward =
-        Traffic::start(&cluster.lab, &Member::Outside, "http://203.0.113.10/", Some("198.51.100.1"))?;
-    let pod = Member::Pod(pods[0].0.clone());
-    let outward = Traffic::start(&cluster.lab, &pod, "http://198.51.100.1:8080/client", None)?;
-
-    // This Service never changes, so its egress works with every seed.
-    let steady = egress_service("steady", &["203.0.113.100"]);
-    let slice = endpoints("steady", &[("node-1", &pods[0].1)]);
-    // This Service gets an address from the pool, and must keep it.
-    let behind = endpoints("given", &[("node-2", &pods[1].1)]);
-    cluster.kubectl.apply(&list(&[dual_config(), network(), steady, slice, pooled("given"), behind]))?;
-    outward.await_answers(1)?;
-    let address = eventually("an address of the pool", || given_address(&cluster))?;
-
-    let (mut churn, began) = (Churn::new(seed, NODES, pods), Instant::now());
-    for step in 0..steps {
-        let done = churn.step(&cluster).await;
-        done.with_context(|| format!("step {step} of seed {seed}"))?;
-        if step % ROUND == ROUND - 1 {
-            churn.settle(&cluster).await?;
-            agrees(&cluster, &churn).with_context(|| format!("after step {step} of seed {seed}"))?;
-            let now = given_address(&cluster)?;
-            ensure!(now == address, "it had {address} and has {now}, after step {step} of seed {seed}");
-            println!("{}", told(&cluster, step + 1, began.elapsed())?);
-        }
-    }
-    let (answered, sent) = (inward.stop().0, outward.stop().0);
-    ensure!(
-        answered > 0 && sent > 0,
-        "{answered} answers from a VIP, {sent} from outside: nothing was tried"
-    );
-    drop(responders);
-
-    churn.settle(&cluster).await?;
-    churn.end(&cluster)?;
-    no_object(&cluster)?;
-    for node in cluster.lab.topology().nodes() {
-        nothing_in_force(&cluster, &node).with_context(|| format!("seed {seed}"))?;
-        cluster.lab.kill(Role::Agent, &node)?;
-        cleanup(&cluster, &node)?;
-        nothing_left(&cluster, &node).with_context(|| format!("seed {seed}"))?;
-    }
-    cluster.passed()
-}
-
 /// The address in the status of the Service that does not request a particular one.
 fn given_address(cluster: &Cluster) -> Result<String> {
     let service = cluster.kubectl.json(&["get", "service", "given"])?;
@@ -167,4 +105,70 @@ fn cleanup(cluster: &Cluster, node: &Member) -> Result<()> {
         &[&program, "agent", "--cleanup", "--node-name", &node.to_string(), "--state-dir", &state],
     )?;
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn churn_leaves_every_node_as_the_api_says_and_in_the_end_nothing() -> Result<()> {
+        let seed = seed("LITEK8S_SOAK_SEED", SEED)?;
+        let steps = number("LITEK8S_SOAK_STEPS").map_or(Ok(STEPS), usize::try_from)?;
+        println!("LITEK8S_SOAK_SEED={seed}");
+        let mut cluster = Cluster::up("soak", NODES).await?;
+        let mut pods = Vec::new();
+        for node in 1..=NODES {
+            let name = format!("soak-{node}");
+            let address = cluster.lab.add_pod(&Member::Node(node), &name).await?;
+            pods.push((name, address.to_string()));
+        }
+        let _outside = cluster.responder(&Member::Outside, 8080)?;
+        let responders: Result<Vec<_>> =
+            cluster.lab.topology().nodes().map(|node| cluster.responder(&node, 80)).collect();
+        let responders = responders?;
+        // Traffic in both directions creates conntrack entries that may have to be deleted.
+        let inward =
+            Traffic::start(&cluster.lab, &Member::Outside, "http://203.0.113.10/", Some("198.51.100.1"))?;
+        let pod = Member::Pod(pods[0].0.clone());
+        let outward = Traffic::start(&cluster.lab, &pod, "http://198.51.100.1:8080/client", None)?;
+
+        // This Service never changes, so its egress works with every seed.
+        let steady = egress_service("steady", &["203.0.113.100"]);
+        let slice = endpoints("steady", &[("node-1", &pods[0].1)]);
+        // This Service gets an address from the pool, and must keep it.
+        let behind = endpoints("given", &[("node-2", &pods[1].1)]);
+        cluster.kubectl.apply(&list(&[dual_config(), network(), steady, slice, pooled("given"), behind]))?;
+        outward.await_answers(1)?;
+        let address = eventually("an address of the pool", || given_address(&cluster))?;
+
+        let (mut churn, began) = (Churn::new(seed, NODES, pods), Instant::now());
+        for step in 0..steps {
+            let done = churn.step(&cluster).await;
+            done.with_context(|| format!("step {step} of seed {seed}"))?;
+            if step % ROUND == ROUND - 1 {
+                churn.settle(&cluster).await?;
+                agrees(&cluster, &churn).with_context(|| format!("after step {step} of seed {seed}"))?;
+                let now = given_address(&cluster)?;
+                ensure!(now == address, "it had {address} and has {now}, after step {step} of seed {seed}");
+                println!("{}", told(&cluster, step + 1, began.elapsed())?);
+            }
+        }
+        let (answered, sent) = (inward.stop().0, outward.stop().0);
+        ensure!(
+            answered > 0 && sent > 0,
+            "{answered} answers from a VIP, {sent} from outside: nothing was tried"
+        );
+        drop(responders);
+
+        churn.settle(&cluster).await?;
+        churn.end(&cluster)?;
+        no_object(&cluster)?;
+        for node in cluster.lab.topology().nodes() {
+            nothing_in_force(&cluster, &node).with_context(|| format!("seed {seed}"))?;
+            cluster.lab.kill(Role::Agent, &node)?;
+            cleanup(&cluster, &node)?;
+            nothing_left(&cluster, &node).with_context(|| format!("seed {seed}"))?;
+        }
+        cluster.passed()
+    }
 }

@@ -35,11 +35,6 @@ async fn nginx_answers_behind_the_vips_on_crun() -> Result<()> {
     sample_on("nginxcrun", Runtime::Crun).await
 }
 
-#[tokio::test]
-async fn nginx_answers_behind_the_vips_on_runc() -> Result<()> {
-    sample_on("nginxrunc", Runtime::Runc).await
-}
-
 async fn sample_on(name: &str, runtime: Runtime) -> Result<()> {
     let cluster = Cluster::with_pods(name, 3, runtime, &["nginx"]).await?;
     for sample in ["1-vipconfig.yaml", "2-vipnetwork.yaml", "pods"] {
@@ -130,4 +125,13 @@ fn vips_follow_the_last_pod(cluster: &Cluster) -> Result<()> {
         ensure!(answering_pod(cluster, address)? == last);
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn nginx_answers_behind_the_vips_on_runc() -> Result<()> {
+        sample_on("nginxrunc", Runtime::Runc).await
+    }
 }

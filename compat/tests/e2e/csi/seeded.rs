@@ -18,11 +18,6 @@ const CLAIMS: [(&str, &str, &str); 4] = [
     ("many", "directory", "ReadWriteMany"),
 ];
 
-#[tokio::test]
-async fn no_file_is_lost() -> Result<()> {
-    run("csiseeded", 2).await
-}
-
 async fn run(name: &str, rounds: u64) -> Result<()> {
     let seed = litek8s_compat::seed("LITEK8S_CSI_SEED", 1)?;
     println!("LITEK8S_CSI_SEED={seed}");
@@ -79,5 +74,10 @@ mod long {
     #[tokio::test]
     async fn no_file_is_lost_in_many_rounds() -> Result<()> {
         run("csiseededlong", std::env::var("LITEK8S_CSI_ROUNDS").map_or(Ok(60), |text| text.parse())?).await
+    }
+
+    #[tokio::test]
+    async fn no_file_is_lost() -> Result<()> {
+        run("csiseeded", 2).await
     }
 }

@@ -99,25 +99,6 @@ impl Site {
     }
 }
 
-#[tokio::test]
-async fn a_successor_takes_the_vip_and_keeps_it_until_it_is_adopted() -> Result<()> {
-    let (site, first, second) = Site::home("takeover").await?;
-    let lab = &site.cluster.lab;
-    lab.cut_line(&HOME).await?;
-    lab.power_off(&first).await?;
-    site.await_served_by(&second)?;
-
-    lab.kill(Role::Agent, &second)?;
-    lab.start(&second).await?;
-    lab.reboot(&first).await?;
-    site.stays(&second, &first, || site.runs_its_pod(&first)).context("both agents have started")?;
-
-    lab.restore_line(&HOME).await?;
-    site.stays(&second, &first, || site.is_assigned_to(&second)).context("the line is back")?;
-    ensure!(site.additions(&second)? == 1, "the VIP was interrupted");
-    site.cluster.passed()
-}
-
 mod long {
     use super::*;
     use crate::manifests::{config, list, network};
@@ -189,6 +170,25 @@ mod long {
         site.await_served_by(&second)?;
         site.cluster.lab.reboot(&Member::Server).await?;
         site.stays(&second, &Member::Server, || site.is_assigned_to(&second))?;
+        site.cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_successor_takes_the_vip_and_keeps_it_until_it_is_adopted() -> Result<()> {
+        let (site, first, second) = Site::home("takeover").await?;
+        let lab = &site.cluster.lab;
+        lab.cut_line(&HOME).await?;
+        lab.power_off(&first).await?;
+        site.await_served_by(&second)?;
+
+        lab.kill(Role::Agent, &second)?;
+        lab.start(&second).await?;
+        lab.reboot(&first).await?;
+        site.stays(&second, &first, || site.runs_its_pod(&first)).context("both agents have started")?;
+
+        lab.restore_line(&HOME).await?;
+        site.stays(&second, &first, || site.is_assigned_to(&second)).context("the line is back")?;
+        ensure!(site.additions(&second)? == 1, "the VIP was interrupted");
         site.cluster.passed()
     }
 }
