@@ -13,6 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use super::controller::{Context, Controller, Outcome, Work, Writes};
 use super::lifecycle::Uids;
@@ -245,8 +246,10 @@ impl Executor {
 
     /// Runs writes in one of their controller's slots.
     fn spawn(&mut self, key: Key, writes: impl Future<Output = Outcome> + Send + 'static) {
-        self.entries[key.controller].writing += 1;
-        self.syncs.spawn(writes.map(|outcome| (key, outcome)));
+        let entry = &mut self.entries[key.controller];
+        entry.writing += 1;
+        let span = tracing::info_span!("sync", controller = entry.controller.name(), key = %key.object);
+        self.syncs.spawn(writes.instrument(span).map(|outcome| (key, outcome)));
     }
 
     fn finish(&mut self, snapshot: &Snapshot, key: Key, outcome: Outcome) {
