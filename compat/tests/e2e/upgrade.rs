@@ -84,7 +84,9 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
     let release = release()?;
     let machines = &Machines::new("upgrade", CLIENT).await?;
     let mut servers = SERVERS.iter().map(|n| server(machines, &release, *n)).collect::<Result<Vec<_>>>()?;
-    let old_agent = format!("{release} agent");
+    // With a runtime it would mount /var/lib/kubelet on this machine. The first release has none.
+    let runs_pods = machines.run(1, &format!("{release} agent --help"))?.contains("--runtime ");
+    let old_agent = format!("{release} agent {}", if runs_pods { "--runtime none" } else { "" });
     let mut agents = SERVERS.iter().map(|n| agent(machines, &old_agent, *n)).collect::<Result<Vec<_>>>()?;
     prints(" Ready", SERVERS.len(), || machines.kubectl(1, "get nodes"))?;
     let readiness = machines.kubectl(1, READINESS)?;
