@@ -111,6 +111,10 @@ pub(crate) fn start_server(
     if *member == Member::Server {
         arguments.extend(["--kubeconfig".to_owned(), text(directory.kubeconfig())]);
     }
+    if !wanted.suite {
+        // No agent runs, so the Nodes that a test registers have no heartbeat.
+        arguments.push("--node-monitor-grace-period=1h".to_owned());
+    }
     if !state.api_vip.is_empty() {
         let addresses: Vec<String> = state.api_vip.iter().map(ToString::to_string).collect();
         arguments.extend(["--api-vip".to_owned(), addresses.join(",")]);
