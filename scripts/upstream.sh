@@ -32,14 +32,19 @@ oidc=(python3 compat/upstream/oidc.py "$LITEK8S_BIN" .tools/upstream/bin)
 [ "$part" != chart ] || exec "${chart[@]}" "$@"
 
 # The comparison computes while the clusters mostly wait.
-log=$(mktemp)
-"${api[@]}" >"$log" 2>&1 &
+logs=$(mktemp -d)
+"${api[@]}" >"$logs/api" 2>&1 &
 comparison=$!
-trap 'jobs -pr | xargs -r kill; rm -f "$log"' EXIT
+trap 'jobs -pr | xargs -r kill; rm -rf "$logs"' EXIT
+export PYTHONUNBUFFERED=1
 failed=()
-"${chart[@]}" || failed+=(chart)
-"${node[@]}" || failed+=(node)
-"${oidc[@]}" || failed+=(oidc)
+"${chart[@]}" 2>&1 | tee "$logs/chart" || failed+=(chart)
+"${node[@]}" 2>&1 | tee "$logs/node" || failed+=(node)
+"${oidc[@]}" 2>&1 | tee "$logs/oidc" || failed+=(oidc)
 wait "$comparison" || failed+=(api)
-cat "$log"
+cat "$logs/api"
+# The gate repeats the file that FAILURES names at its end.
+for part in "${failed[@]}"; do
+    tail -n 20 "$logs/$part" | cut -c -400 | sed "s/^/$part: /" >>"${FAILURES:-/dev/null}"
+done
 [ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"
