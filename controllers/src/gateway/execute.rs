@@ -115,13 +115,14 @@ impl Executor {
             }
             let object = json!({
                 "apiVersion": format!("{}/v1", names::GROUP), "kind": "VipGateway",
-                "metadata": {"name": report.name, "uid": gateway.uid()}, "status": wanted,
+                "metadata": {"name": report.name, "resourceVersion": gateway.resource_version()},
+                "status": wanted,
             });
             let api: Api<VipGateway> = Api::all(self.client.clone());
             let parameters = PatchParams::apply(&self.manager).force();
             match api.patch_status(&report.name, &parameters, &Patch::Apply(&object)).await {
                 Ok(_) => {}
-                // The VipGateway was deleted or replaced by another one of its name; the watch will report it.
+                // The VipGateway was deleted or has changed; the watch will report it.
                 Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
                 Err(error) => {
                     tracing::warn!(

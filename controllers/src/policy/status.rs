@@ -185,7 +185,9 @@ impl Statuses {
         now: Timestamp,
     ) -> Option<Request> {
         let name = policy.name?;
-        let before = match &*policies.cluster.as_ref()?.cache.get("", &name)? {
+        // The cache may already have a new policy of this name, which the report is not about.
+        let cached = policies.cluster.as_ref()?.cache.get("", &name).filter(|it| it.uid() == policy.uid)?;
+        let before = match &*cached {
             Decoded::Readable(stored) => stored.status.clone().unwrap_or_default().conditions,
             // Its conditions are unknown, so each write would cause the next. It gets the Event.
             Decoded::Unreadable(_) => return None,
@@ -195,7 +197,8 @@ impl Statuses {
             return None;
         }
         let patch = json!({"apiVersion": policy.api_version, "kind": policy.kind,
-            "metadata": {"name": name, "uid": policy.uid}, "status": {"conditions": [wanted]}});
+            "metadata": {"name": name, "resourceVersion": cached.resource_version()},
+            "status": {"conditions": [wanted]}});
         let api = Api::<ClusterNetworkPolicy>::all(self.client.clone());
         let parameters = PatchParams::apply(&self.manager).force();
         Some(

@@ -24,6 +24,8 @@ pub(crate) type Body = BoxBody<Bytes, Infallible>;
 struct Store {
     objects: BTreeMap<(String, String), Value>,
     log: Vec<(String, Value)>,
+    /// The number of patches that were refused for their `resourceVersion`.
+    conflicts: usize,
 }
 
 impl Store {
@@ -49,6 +51,18 @@ impl Store {
         self.objects.insert((collection.to_owned(), key), object.clone());
         self.log.push((collection.to_owned(), json!({"type": kind, "object": object})));
         object
+    }
+
+    /// As kube-apiserver does for the status of a custom object, it checks the version and not the UID.
+    fn patch(&mut self, collection: &str, key: &str, patch: &Value) -> Response<Body> {
+        let Some(mut object) = self.get(collection, key).cloned() else { return found(None) };
+        let version = &patch["metadata"]["resourceVersion"];
+        if !version.is_null() && *version != object["metadata"]["resourceVersion"] {
+            self.conflicts += 1;
+            return failure(409, "Conflict");
+        }
+        merge(&mut object, patch);
+        found(Some(self.put(collection, object)))
     }
 
     fn delete(&mut self, collection: &str, key: &str) {
@@ -109,6 +123,18 @@ impl Api {
         self.change(|store| store.put(collection, object));
     }
 
+    /// Writes a complete object, and tells no watch.
+    pub(crate) fn put_unwatched(&self, collection: &str, object: Value) {
+        self.change(|store| {
+            store.put(collection, object);
+            store.log.last_mut().unwrap().0.clear();
+        });
+    }
+
+    pub(crate) fn conflicts(&self) -> usize {
+        self.store.lock().unwrap().conflicts
+    }
+
     pub(crate) fn delete(&self, collection: &str, key: &str) {
         self.change(|store| store.delete(collection, key));
     }
@@ -150,11 +176,7 @@ impl Api {
             }))),
             (Method::PATCH, Some(key)) => {
                 assert!(status || collection == "leases", "only a status is patched: {collection}");
-                found(self.change(|store| {
-                    let mut object = store.get(&collection, &key)?.clone();
-                    merge(&mut object, &body);
-                    Some(store.put(&collection, object))
-                }))
+                self.change(|store| store.patch(&collection, &key, &body))
             }
             (method, _) => panic!("{method} {}", parts.uri),
         }
@@ -226,11 +248,14 @@ fn key_of(object: &Value) -> String {
 fn found(object: Option<Value>) -> Response<Body> {
     match object {
         Some(object) => reply(200, &object),
-        None => reply(
-            404,
-            &json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404, "reason": "NotFound", "message": "not found", "metadata": {}}),
-        ),
+        None => failure(404, "NotFound"),
     }
+}
+
+fn failure(code: u16, reason: &str) -> Response<Body> {
+    let status = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "metadata": {},
+        "code": code, "reason": reason, "message": reason});
+    reply(code, &status)
 }
 
 fn reply(status: u16, value: &Value) -> Response<Body> {

@@ -71,6 +71,30 @@ fn a_vip_that_another_node_waits_for_is_taken_off_before_that_is_said() {
 }
 
 #[test]
+fn an_agent_whose_watch_lags_writes_no_status_until_it_has_caught_up() {
+    Place::run(|place| async move {
+        let api = api();
+        let agent = place.agent(api.serve(CancellationToken::new()).await);
+        eventually("the VIP is ready", || is_ready(&api, "web-1")).await;
+        settled("status writes", || api.writes("vipaddresses")).await;
+        let (own, conflicts) = (api.get("vipaddresses", "default/web-1").unwrap(), api.conflicts());
+        let mut moved = vip("web-1", "n2", "203.0.113.10", 1);
+        moved["metadata"]["uid"] = json!("on-n2");
+        api.put_unwatched("vipaddresses", moved);
+
+        place.sh("ip link set eth1 down");
+        let ready = || condition(&api, "web-1", "Ready");
+        eventually("a patch arrives", || api.conflicts() > conflicts || ready().is_some()).await;
+        assert_eq!(ready(), None, "the status of another node's VIP");
+
+        api.put("vipaddresses", own);
+        eventually("the patch is repeated", || ready() == Some(("False".into(), "InterfaceDown".into())))
+            .await;
+        agent.stop().await;
+    });
+}
+
+#[test]
 fn what_somebody_else_undoes_is_repaired_and_counted() {
     Place::run(|place| async move {
         let api = api();

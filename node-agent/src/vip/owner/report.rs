@@ -131,9 +131,10 @@ fn patch(vip: &str, address: &VipAddress, standing: &Standing, mac: Option<Mac>)
         vip: vip.to_owned(),
         namespace: address.metadata.namespace.clone().unwrap_or_default(),
         name: address.metadata.name.clone().unwrap_or_default(),
-        // The UID makes sure that a new object with the same name is not patched.
+        // The name may be that of another node's VIP by now. kube-apiserver ignores a UID in a custom object's status
+        // patch, so the version is the precondition.
         body: json!({
-            "metadata": {"uid": address.metadata.uid},
+            "metadata": {"resourceVersion": address.metadata.resource_version},
             "status": {"observedGeneration": generation, "conditions": conditions, "hardwareAddress": mac},
         }),
     })

@@ -40,7 +40,7 @@ impl Writer {
         let done = api.patch_status(&patch.name, &params, &Patch::Merge(&patch.body)).await;
         match done {
             Ok(_) => {}
-            // The object was deleted, or replaced by another one with the same name.
+            // The object was deleted or has changed. The watch will report it, which causes a new pass.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
             Err(error) => {
                 tracing::warn!(vip = patch.vip, %error, "failed to write the status of a VipAddress, retrying");
