@@ -7,10 +7,12 @@ The router is a new network namespace of the test's own process, and the control
 """
 
 import contextlib
+import glob
 import secrets
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TextIO
 
 from harness.client import Answer, Client, Json, condition, write_kubeconfig
 from harness.cluster import Cluster, scratch_directory
@@ -42,6 +44,7 @@ class UpstreamCluster(Cluster):
         super().__init__(directory)
         self.settings, self.image, self.cleanup = settings, image, cleanup
         self.nodes: dict[str, Host] = {}
+        self._logs: dict[Path, TextIO] = {}
         leave_network()
         run("sysctl", "-qew", "net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=0")
         bridges = {"lan": "192.0.2.254", "public": "203.0.113.254", "far": "198.51.100.254"}
@@ -191,11 +194,16 @@ class UpstreamCluster(Cluster):
         eventually(f"{path} to go", lambda: expect((left := self.call("GET", path)).code == 404, left.body["status"]))
 
     def container_logs(self, pattern: str = "*") -> dict[str, str]:
-        """By `NAMESPACE_POD_UID`. A kubelet removes the log of a pod that is gone."""
-        logs = {}
-        for file in sorted(self.directory.glob(f"node-*/log/pods/{pattern}/*/*.log")):
+        """By `NAMESPACE_POD_UID`. The files stay open, because a kubelet removes the log of a pod that is gone."""
+        files, logs = f"node-*/log/pods/{pattern}/*/*.log", {}
+        # Unlike that of `Path`, this `glob` skips a directory that is removed meanwhile.
+        for file in set(map(Path, glob.glob(f"{self.directory}/{files}"))) - self._logs.keys():
             with contextlib.suppress(FileNotFoundError):
-                logs[f"{file.parent.parent.name}/{file.name}"] = file.read_text(errors="replace")
+                self._logs[file] = self.cleanup.enter_context(file.open(errors="replace"))
+        for file, log in self._logs.items():
+            if file.match(files):
+                log.seek(0)
+                logs[f"{file.parent.parent.name}/{file.name}"] = log.read()
         return logs
 
     def describe(self) -> None:

@@ -16,6 +16,8 @@ CHART = ROOT / "charts/litek8s"
 IMAGE = "localhost/litek8s:test"
 VIPS = "/apis/netwrangler.dev/v1"
 APPS = "/apis/apps/v1/namespaces/vips"
+# OwnerReferencesPermissionEnforcement learns of new kinds every 30 s, and until then refuses them as owners.
+UNKNOWN_OWNER = "is forbidden: cannot set blockOwnerDeletion in this case because cannot find RESTMapping"
 # Answers / with the pod's name, and /cgi-bin/client with the client's address.
 SERVER = r"""mkdir -p /tmp/www/cgi-bin; cd /tmp/www; hostname >index.html
 printf '#!/bin/sh\nprintf "Content-Type: text/plain\\r\\n\\r\\n$REMOTE_ADDR"' >cgi-bin/client; chmod +x cgi-bin/client
@@ -99,7 +101,7 @@ class Release:
     def expect_no_trouble(self) -> None:
         """The chart grants all that the programs use, and none of them has crashed."""
         for name, log in self.cluster.container_logs("vips_*").items():
-            for line in log.splitlines():
+            for line in log.replace(UNKNOWN_OWNER, "").splitlines():
                 expect(not any(word in line for word in ("forbidden", "not permitted", "panicked")), f"{name}: {line}")
 
     def controllers(self) -> dict[str, str]:
