@@ -67,7 +67,11 @@ clusterDNS: [10.43.0.10]
 END
 
 containerd --config containerd.toml &
-# ctr waits for the socket.
+# ctr waits for the socket to exist, but gives up on one that does not listen yet.
+for _ in {1..50}; do
+    ctr version >/dev/null && break
+    sleep 0.2
+done
 for archive in images/*.tar "$tools/images/busybox.tar"; do
     ctr --connect-timeout 60s --namespace k8s.io images import "$archive"
 done
