@@ -41,6 +41,14 @@ FORMATS = {
     "services": "node-agent/proxy/src/checkpoint.rs",
     "reachability": "node-agent/src/reachability/tracker.rs",
     "raft-messages": "apiserver/raft/src/message.rs",
+    "peers": "apiserver/cluster/src/peers/addresses.rs",
+    "supervisor-protocol": "node-agent/kubelet/runtime/src/protocol.rs",
+    "csi-volume": "node-agent/kubelet/csi/src/store.rs",
+    "devices": "node-agent/kubelet/devices/src/checkpoint.rs",
+    "kubelet-root": "node-agent/kubelet/src/root.rs",
+    "move-archive": "node-agent/kubelet/volume/src/archive/format.rs",
+    "gateway-clients": "node-agent/src/gateway_clients/local.rs",
+    "allowed-ips": "node-agent/src/vip/ledger.rs",
 }
 CLUSTER = Path("/run/litek8s/dev/default")
 VIP = "203.0.113.200"
