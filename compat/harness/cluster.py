@@ -6,6 +6,7 @@ import os
 import re
 import tempfile
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
@@ -77,11 +78,28 @@ class DevCluster(Cluster):
         pattern = re.compile(f"[^\0]*\0{role}\0.*/{self.name}/".encode())
         return list(processes(lambda process: pattern.match((process / "cmdline").read_bytes())))
 
-    def add_laptop(self) -> Path:
+    def add_laptop(self, address: str = "10.99.0.200") -> Path:
         """A machine in the first home. `dev down` removes it."""
         laptop = self.network("pod-laptop")
         run("ip", "netns", "add", laptop.name)
         plug = f"link add to-laptop master br-home-1 up type veth peer name eth0 netns {laptop.name}"
         run("ip", "-netns", self.network("lan").name, *plug.split())
-        run("ip", "-netns", laptop.name, "-batch", "-", stdin="address add 10.99.0.200/24 dev eth0\nlink set eth0 up\n")
+        router = f"{address.rpartition('.')[0]}.1"
+        settings = f"address add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {router}\n"
+        run("ip", "-netns", laptop.name, "-batch", "-", stdin=settings)
         return laptop
+
+    def inside(self, member: str, *command: Word) -> str:
+        """Runs a command in a member's network."""
+        return run("nsenter", f"--net={self.network(member)}", *command)
+
+    @contextlib.contextmanager
+    def silent(self, *ports: str) -> Iterator[None]:
+        """These ports of the switches, such as `h1-node-1`, all pass nothing meanwhile. They keep their carrier."""
+        names = ", ".join(f'"{port}"' for port in ports)
+        rules = f"type filter hook forward priority 0; iifname {{ {names} }} drop; oifname {{ {names} }} drop;"
+        self.inside("lan", "nft", f"table bridge silent {{ chain lost {{ {rules} }}; }}")
+        try:
+            yield
+        finally:
+            self.inside("lan", "nft", "delete table bridge silent")

@@ -107,6 +107,8 @@ pub(crate) fn kill(process: Running) -> Result<()> {
 fn ended_by(signal: Signal, processes: &[Running], patience: Duration) -> Result<bool> {
     for process in processes {
         process.signal(signal)?;
+        // A stopped process handles no signal.
+        process.signal(Signal::SIGCONT)?;
     }
     let deadline = Instant::now() + patience;
     while Instant::now() < deadline {

@@ -1,4 +1,5 @@
-//! `dev kill`, `dev start`, `dev power-off` and `dev reboot`: failures of machines. Those of the network are in `cut`.
+//! `dev kill`, `dev start`, `dev power-off`, `dev reboot` and `dev pause`: failures of machines. Those of the network
+//! are in `cut` and `shape`.
 
 use std::path::Path;
 
@@ -46,11 +47,31 @@ pub(crate) async fn power_off(name: &ClusterName, member: &Member) -> Result<()>
     let (directory, _) = load(name)?;
     let _lock = directory.lock()?;
     let (_, mut state) = load(name)?;
-    ensure!(
-        role(member).is_ok() && state.topology().members().contains(member),
-        "{member} is no node or server of cluster {name}"
-    );
+    expect_machine(&state, member)?;
     power::off(&directory, &mut state, member).await
+}
+
+/// Pauses or resumes a node, a server or the witness.
+pub(crate) async fn set_paused(name: &ClusterName, member: &Member, paused: bool) -> Result<()> {
+    let (directory, _) = load(name)?;
+    let _lock = directory.lock()?;
+    let (_, mut state) = load(name)?;
+    expect_machine(&state, member)?;
+    ensure!(
+        !state.off.contains(&member.to_string()),
+        "{member} is off: litek8s dev start --name {name} {member}"
+    );
+    if paused {
+        power::pause(&directory, &mut state, member).await
+    } else {
+        power::resume(&directory, &mut state, member).await
+    }
+}
+
+fn expect_machine(state: &State, member: &Member) -> Result<()> {
+    let exists = role(member).is_ok() && state.topology().members().contains(member);
+    ensure!(exists, "{member} is no node or server of cluster {}", state.name);
+    Ok(())
 }
 
 /// Cuts a member's power, and switches it on again.

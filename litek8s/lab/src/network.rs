@@ -74,6 +74,11 @@ async fn add_member(topology: &Topology, member: &Member) -> Result<()> {
             namespace.write_sysctl(key, value)?;
         }
     }
+    if let Member::Home(_) = member {
+        // Its line shares a segment with machines that are really far away, and must not find the home's addresses.
+        namespace.write_sysctl("net/ipv4/conf/all/arp_ignore", "1")?;
+        namespace.write_sysctl("net/ipv4/conf/all/arp_announce", "2")?;
+    }
     let links = Links::open(&namespace)?;
     Ok(links.set_up("lo").await?)
 }
@@ -166,18 +171,51 @@ pub(crate) async fn add_host(topology: &Topology, host: &Member, home: &Member, 
 /// Detaches a cable's port from its bridge: packets are lost, while both ends keep their carrier.
 pub(crate) async fn cut(topology: &Topology, cable: &Cable) -> Result<()> {
     let lan = Links::open(&open(topology, &Member::Lan)?)?;
-    let nowhere = format!("{NOWHERE_PREFIX}{}", cable.port());
+    let nowhere = cut_bridge(cable);
     if lan.get(&nowhere).await.is_err() {
         lan.add_bridge(&nowhere).await?;
-        lan.set_up(&nowhere).await?;
     }
+    lan.set_up(&nowhere).await?;
     Ok(lan.attach(&cable.port(), &nowhere).await?)
 }
 
 /// Undoes [`cut`].
 pub(crate) async fn heal(topology: &Topology, cable: &Cable) -> Result<()> {
     let lan = Links::open(&open(topology, &Member::Lan)?)?;
-    Ok(lan.attach(&cable.port(), &cable.segment.bridge()).await?)
+    let shaped = shaper_bridge(cable);
+    let bridge = if lan.get(&shaped).await.is_ok() { shaped } else { cable.segment.bridge() };
+    lan.attach(&cable.port(), &bridge).await?;
+    if is_cut(&lan, cable).await {
+        lan.set_down(&cut_bridge(cable)).await?;
+    }
+    Ok(())
+}
+
+/// The bridge of a cut cable. It is up for as long as the cut lasts.
+fn cut_bridge(cable: &Cable) -> String {
+    format!("{NOWHERE_PREFIX}{}", cable.port())
+}
+
+async fn is_cut(lan: &Links, cable: &Cable) -> bool {
+    lan.get(&cut_bridge(cable)).await.is_ok_and(|bridge| bridge.up)
+}
+
+/// The bridge between a cable and its shaper. It exists for as long as the cable has one.
+pub(crate) fn shaper_bridge(cable: &Cable) -> String {
+    format!("s-{}", cable.port())
+}
+
+/// Moves a cable's port to a bridge. A cable that is cut or has no carrier stays so.
+pub(crate) async fn move_port(lan: &Links, cable: &Cable, bridge: &str) -> Result<()> {
+    if is_cut(lan, cable).await {
+        return Ok(());
+    }
+    let port = lan.get(&cable.port()).await?;
+    lan.attach(&port.name, bridge).await?;
+    if !port.up {
+        lan.set_down(&port.name).await?;
+    }
+    Ok(())
 }
 
 /// Sets the bridge's end of a cable up or down, so that the member's device regains or loses its carrier.

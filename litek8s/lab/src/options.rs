@@ -8,7 +8,8 @@ use clap::{Args, Subcommand};
 use litek8s_daemon::output::Output;
 
 use crate::layout::{Choice, MOST_NODES, MOST_SERVERS, Part};
-use crate::{ClusterName, Member, Runtime};
+use crate::topology::Naming;
+use crate::{ClusterName, Direction, Member, Runtime};
 
 /// The name a cluster has when none is given.
 pub(crate) const DEFAULT_NAME: &str = "default";
@@ -40,6 +41,8 @@ pub(crate) enum Command {
         /// Start a witness, the third vote for two servers
         #[arg(long)]
         witness: bool,
+        #[command(flatten)]
+        naming: Naming,
         /// The nodes' container runtime
         #[arg(long, value_enum, default_value_t)]
         runtime: Runtime,
@@ -103,6 +106,50 @@ pub(crate) enum Command {
         /// node-1, node-2, …
         #[arg(value_name = "NODE")]
         node: Member,
+    },
+    /// Stop a machine like a paused VM: it runs nothing and answers nobody, until `resume`
+    Pause {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// node-1, node-2, …, server, server-2, …, witness
+        #[arg(value_name = "MEMBER")]
+        member: Member,
+    },
+    /// Undo `pause`
+    Resume {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// node-1, node-2, …, server, server-2, …, witness
+        #[arg(value_name = "MEMBER")]
+        member: Member,
+    },
+    /// Make the line of a home or a machine slow or lossy; replaces what the direction had
+    Shape {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// home-1, home-2, …, node-1, …, server, server-2, …
+        #[arg(value_name = "MEMBER")]
+        member: Member,
+        /// The delay in each direction, at most 60000
+        #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=60_000))]
+        delay: u64,
+        /// The rate in kbit/s, with a queue of one second [default: no limit]
+        #[arg(long, value_name = "KBIT", value_parser = clap::value_parser!(u32).range(1..))]
+        rate: Option<u32>,
+        /// The share of frames that are lost
+        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=100))]
+        loss: u8,
+        /// The direction to change
+        #[arg(long, value_enum, default_value_t)]
+        direction: Direction,
+    },
+    /// Undo `shape`
+    Unshape {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// home-1, home-2, …, node-1, …, server, server-2, …
+        #[arg(value_name = "MEMBER")]
+        member: Member,
     },
     /// Drop all packets between two machines
     Cut {
@@ -206,6 +253,12 @@ pub(crate) enum Command {
         cluster: Cluster,
         /// node-1, node-2, …
         node: Member,
+    },
+    /// Carry the frames of a shaped line
+    #[command(hide = true)]
+    Shaper {
+        /// The line's port at its bridge
+        port: String,
     },
     /// Connect the nodes to registries through this machine's network
     #[command(hide = true)]
@@ -337,6 +390,10 @@ mod tests {
             "kill",
             "cut server",
             "cut server node-1 --only ham",
+            "pause",
+            "shape home-1 --loss 101",
+            "shape home-1 --rate 0",
+            "shape home-1 --delay 60001",
             "forward",
             "renumber",
             "restart-router home-1 --off-for 3601",

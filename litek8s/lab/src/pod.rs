@@ -49,7 +49,7 @@ pub(crate) async fn run(options: &PodOptions, stop: CancellationToken) -> Result
     let netns = topology.namespace(&member);
     drop(Netns::create(&netns).with_context(|| format!("is there a pod {name} already?"))?);
     let place = Place { topology, directory, node: node.clone(), member, netns };
-    let ran = match pods.create(&PostParams::default(), &object(options)?).await {
+    let ran = match pods.create(&PostParams::default(), &object(options, &place.topology)?).await {
         Ok(pod) => {
             let ran = place.run(&pods, &pod, &options.command, stop).await;
             // Whoever deletes a Pod waits until its node confirms the deletion.
@@ -221,14 +221,14 @@ fn addresses(network: &Value) -> Vec<String> {
     addresses.map(str::to_owned).collect()
 }
 
-fn object(options: &PodOptions) -> Result<Pod> {
+fn object(options: &PodOptions, topology: &Topology) -> Result<Pod> {
     let command: Vec<_> = options.command.iter().map(|word| word.to_string_lossy()).collect();
     let labels: serde_json::Map<String, Value> =
         options.labels.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
     Ok(serde_json::from_value(json!({
         "metadata": {"name": options.pod, "labels": labels, "annotations": {EXTERNAL_RUNTIME: "true"}},
         "spec": {
-            "nodeName": options.node.to_string(),
+            "nodeName": topology.node_name(&options.node),
             "automountServiceAccountToken": false,
             "containers": [{"name": "main", "image": "this-machine", "command": command}],
         },

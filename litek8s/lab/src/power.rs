@@ -1,4 +1,4 @@
-//! `dev power-off` and `dev reboot`: what a machine loses with its power. It starts no process.
+//! `dev power-off`, `dev reboot` and `dev pause`: what a machine loses with its power, or for a while. It starts no process.
 
 use std::path::Path;
 
@@ -22,13 +22,48 @@ impl Drop for Stopped {
     }
 }
 
-/// Stops all processes of a member and of its pods.
-pub(crate) fn stop(topology: &Topology, member: &Member) -> Result<Stopped> {
+/// All processes of a member and of its pods.
+fn processes(topology: &Topology, member: &Member) -> Result<Vec<Running>> {
     let mut processes = Machine::of(topology.name(), member).processes()?;
     processes.extend(process::in_namespace(&Path::new("/run/netns").join(topology.namespace(member)))?);
-    let stopped = Stopped(processes);
+    Ok(processes)
+}
+
+/// Stops all processes of a member and of its pods.
+pub(crate) fn stop(topology: &Topology, member: &Member) -> Result<Stopped> {
+    let stopped = Stopped(processes(topology, member)?);
     stopped.0.iter().try_for_each(|process| process.signal(Signal::SIGSTOP))?;
     Ok(stopped)
+}
+
+/// Stops a member as a hypervisor does: no process runs, and its kernel answers nobody.
+pub(crate) async fn pause(directory: &Directory, state: &mut State, member: &Member) -> Result<()> {
+    state.paused.insert(member.to_string());
+    directory.save(state)?;
+    let topology = state.topology();
+    signal(&topology, member, Signal::SIGSTOP)?;
+    for cable in cables(&topology, member) {
+        network::cut(&topology, &cable).await?;
+    }
+    // A process may have forked just before it was stopped.
+    signal(&topology, member, Signal::SIGSTOP)
+}
+
+/// Undoes [`pause`]. Does nothing to a member that is not paused.
+pub(crate) async fn resume(directory: &Directory, state: &mut State, member: &Member) -> Result<()> {
+    if !state.paused.remove(&member.to_string()) {
+        return Ok(());
+    }
+    let topology = state.topology();
+    for cable in cables(&topology, member) {
+        network::heal(&topology, &cable).await?;
+    }
+    signal(&topology, member, Signal::SIGCONT)?;
+    directory.save(state)
+}
+
+fn signal(topology: &Topology, member: &Member, signal: Signal) -> Result<()> {
+    Ok(processes(topology, member)?.iter().try_for_each(|process| process.signal(signal))?)
 }
 
 /// Cuts a member's power. Afterwards it has no process, and a new network namespace without a carrier.
@@ -51,12 +86,14 @@ pub(crate) async fn off(directory: &Directory, state: &mut State, member: &Membe
 
     disks.iter().try_for_each(Disk::recover)?;
     network::rebuild(&topology, member).await.with_context(|| format!("rebuild the network of {member}"))?;
+    state.paused.remove(&member.to_string());
     state.off.insert(member.to_string());
     directory.save(state)
 }
 
-/// Connects a member that is off to its networks again.
+/// Connects a member that is off to its networks again, and resumes one that is paused.
 pub(crate) async fn on(directory: &Directory, state: &mut State, member: &Member) -> Result<()> {
+    resume(directory, state, member).await?;
     if !state.off.remove(&member.to_string()) {
         return Ok(());
     }

@@ -176,7 +176,8 @@ async fn serve(listener: TcpListener, topology: Arc<Topology>, target: SocketAdd
 
 /// Connects from the first node that reaches `target`.
 async fn connect(topology: &Topology, target: SocketAddr) -> Result<TcpStream> {
-    let off = Directory::of(topology.name()).load()?.map(|state| state.off).unwrap_or_default();
+    let off =
+        Directory::of(topology.name()).load()?.map(|state| &state.off | &state.paused).unwrap_or_default();
     for node in topology.agents().into_iter().filter(|node| !off.contains(&node.to_string())) {
         // A node that is being rebooted has no namespace.
         let Ok(namespace) = network::open(topology, &node) else { continue };

@@ -13,8 +13,8 @@ use crate::progress::Progress;
 use crate::state::Directory;
 use crate::up::{self, Wanted};
 use crate::{
-    Request, Topology, cut, down, faults, inside, load, outage, pod, probe, proxy, publish, request, respond,
-    router, status,
+    Request, Shape, Topology, cut, down, faults, inside, load, outage, pod, probe, proxy, publish, request,
+    respond, router, shape, status,
 };
 
 /// Executes the command line.
@@ -33,6 +33,7 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             nodes,
             servers,
             witness,
+            naming,
             runtime,
             lossy_disks,
             api_vip,
@@ -50,7 +51,8 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
                 lossy_disks,
                 api_vip,
                 topology: Topology::new(cluster.name.clone(), topology.layout(nodes, servers, witness)?)
-                    .in_sites(topology == crate::layout::Choice::Sites),
+                    .in_sites(topology == crate::layout::Choice::Sites)
+                    .with_naming(naming),
                 program: program()?,
                 kubeconfig_copy: kubeconfig,
                 progress: Progress::new(),
@@ -82,6 +84,24 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
         Command::Reboot { cluster, node } => {
             probe::root()?;
             faults::reboot(&cluster.name, &node, &program()?).await
+        }
+        Command::Pause { cluster, member } => {
+            probe::root()?;
+            faults::set_paused(&cluster.name, &member, true).await
+        }
+        Command::Resume { cluster, member } => {
+            probe::root()?;
+            faults::set_paused(&cluster.name, &member, false).await
+        }
+        Command::Shape { cluster, member, delay, rate, loss, direction } => {
+            probe::root()?;
+            let wanted = Shape::default().delay(Duration::from_millis(delay));
+            let wanted = wanted.rate_kbit(rate.unwrap_or(0)).loss_percent(loss);
+            shape::shape(&cluster.name, &member, direction, wanted, &program()?).await
+        }
+        Command::Unshape { cluster, member } => {
+            probe::root()?;
+            shape::unshape(&cluster.name, &member).await
         }
         Command::Load { cluster, archives, tag } => {
             probe::root()?;
@@ -144,6 +164,9 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             down::down(&cluster.name, &Progress::new())
         }
         Command::Boot { cluster, node } => Machine::of(&cluster.name, &node).boot(),
+        Command::Shaper { port } => {
+            stop.run_until_cancelled(shape::shaper::run(&port)).await.unwrap_or(Ok(()))
+        }
         Command::Proxy { cluster } => proxy::run(&cluster.name, stop).await,
         Command::Publish { cluster } => publish::run(&cluster.name, stop).await,
         Command::Respond { name, port } => respond::respond(&name, port, stop).await,

@@ -90,7 +90,7 @@ pub(crate) fn start_server(
         "--data-dir",
         &text(directory.server_data(member)),
         "--node-name",
-        &name,
+        &wanted.topology.node_name(member),
         "--kubeconfig-server",
         &format!("https://127.0.0.1:{}", state.port),
         "--service-cidr",
@@ -207,7 +207,7 @@ async fn until_member(directory: &Directory, state: &State, member: &Member) -> 
         let voter = |server: &ready::Server| {
             server.live && matches!(server.role.as_str(), "leader" | "voter" | "witness")
         };
-        match servers.iter().find(|server| server.name == name) {
+        match servers.iter().find(|server| server.name == state.topology().node_name(member)) {
             Some(server) if voter(server) => Ok(()),
             found => bail!("{name} is no voter yet: {found:?}"),
         }
@@ -227,10 +227,11 @@ pub(crate) async fn start_agents(wanted: &Wanted, directory: &Directory, state: 
         start_agent(wanted, directory, state, node)?;
     }
     let names: Vec<String> = agents.iter().map(Member::to_string).collect();
+    let nodes: Vec<String> = agents.iter().map(|agent| wanted.topology.node_name(agent)).collect();
     let client = ready::client(&directory.kubeconfig()).await?;
     let ready = until(state, directory, Role::Agent, &names, async || {
         let (ready, agents) = (ready::ready_nodes(&client).await?, ready::agents(&client).await?);
-        match names.iter().find(|name| !ready.contains(*name) || !agents.contains(*name)) {
+        match nodes.iter().find(|name| !ready.contains(*name) || !agents.contains(*name)) {
             Some(name) => bail!("{name} is not"),
             None => Ok(()),
         }
@@ -274,7 +275,7 @@ pub(crate) fn start_agent(
         "--token-file",
         &agent_token(directory, state)?.display().to_string(),
         "--node-name",
-        &name,
+        &wanted.topology.node_name(node),
         "--state-dir",
         &directory.node_data(&name).display().to_string(),
     ];

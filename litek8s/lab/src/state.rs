@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
+use crate::topology::Naming;
 use crate::{ClusterName, Layout, Member, Process, Role, Running, Runtime, Topology};
 
 /// The parent of all clusters' directories. Like the namespaces, it disappears at the next boot.
@@ -53,9 +54,14 @@ pub(crate) struct State {
     /// Whether the servers after the first are in homes.
     #[serde(default)]
     pub(crate) sites: bool,
+    #[serde(default)]
+    pub(crate) naming: Naming,
     /// The members without power.
     #[serde(default)]
     pub(crate) off: BTreeSet<String>,
+    /// The members that are paused.
+    #[serde(default)]
+    pub(crate) paused: BTreeSet<String>,
     /// The nodes whose agent is another binary than the cluster's.
     #[serde(default)]
     pub(crate) agent_programs: BTreeMap<String, PathBuf>,
@@ -80,7 +86,9 @@ fn no_runtime() -> Runtime {
 
 impl State {
     pub(crate) fn topology(&self) -> Topology {
-        Topology::new(self.name.clone(), self.layout.clone()).in_sites(self.sites)
+        Topology::new(self.name.clone(), self.layout.clone())
+            .in_sites(self.sites)
+            .with_naming(self.naming.clone())
     }
 
     /// The process with a role in a member, dead or alive.
@@ -277,7 +285,9 @@ mod tests {
             lossy_disks: false,
             api_vip: Vec::new(),
             sites: false,
+            naming: Naming::default(),
             off: BTreeSet::new(),
+            paused: BTreeSet::new(),
             agent_programs: BTreeMap::new(),
             proxy: None,
             publisher: None,

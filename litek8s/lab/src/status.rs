@@ -32,6 +32,7 @@ pub(crate) struct MemberStatus {
     namespace: String,
     present: bool,
     powered_off: bool,
+    paused: bool,
     /// Its role among the API servers, as they report it: `leader`, `voter` …
     #[serde(skip_serializing_if = "Option::is_none")]
     server: Option<String>,
@@ -82,8 +83,12 @@ pub(crate) async fn status(name: &ClusterName) -> Result<Status> {
         });
         let addresses = addresses(&topology, &member).await;
         members.push(MemberStatus {
-            server: servers.iter().find(|server| server.name == text).map(|server| server.role.clone()),
+            server: servers
+                .iter()
+                .find(|server| server.name == topology.node_name(&member))
+                .map(|server| server.role.clone()),
             powered_off: state.off.contains(&text),
+            paused: state.paused.contains(&text),
             name: text,
             namespace: topology.namespace(&member),
             present: addresses.is_some(),
@@ -132,7 +137,8 @@ pub(crate) fn table(status: &Status) -> String {
                     Role::Lb => "lb",
                     Role::Witness => "witness",
                 };
-                (role, process.pid.to_string(), if process.alive { "running" } else { "dead" })
+                let alive = if member.paused { "paused" } else { "running" };
+                (role, process.pid.to_string(), if process.alive { alive } else { "dead" })
             }
         };
         let addresses = member.addresses.join(", ");

@@ -15,12 +15,14 @@
 //! filters uses the public addresses 198.18.i.0/24. A home with IPv6 uses 2001:db8:99:i::/64. IPv6 addresses end in the
 //! same number as their IPv4 counterparts. On a machine without IPv6, only the IPv4 half is built.
 
+mod naming;
 mod ways;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+pub(crate) use self::naming::Naming;
 use crate::layout::{Home, Layout, MOST_SERVERS, Nat};
 use crate::{Cable, ClusterName, Member, Segment};
 
@@ -65,12 +67,13 @@ pub struct Topology {
     name: ClusterName,
     layout: Layout,
     sites: bool,
+    naming: Naming,
 }
 
 impl Topology {
     /// The network of a cluster with this layout.
     pub fn new(name: ClusterName, layout: Layout) -> Self {
-        Self { name, layout, sites: false }
+        Self { name, layout, sites: false, naming: Naming::default() }
     }
 
     /// With `sites`, each home gets one of the servers after the first. Their addresses all end in 250.
@@ -197,7 +200,10 @@ impl Topology {
         match self.home(home) {
             Some(Home { nat: Nat::Firewall, .. }) => Ipv4Addr::new(198, 18, home, last),
             _ if provider => Ipv4Addr::new(100, 64, 0, last),
-            _ => Ipv4Addr::new(10, 99, 0, last),
+            _ => {
+                let network = self.naming.home_network.map_or(Ipv4Addr::new(10, 99, 0, 0), |it| it.addr());
+                network | Ipv4Addr::new(0, 0, 0, last)
+            }
         }
     }
 

@@ -38,6 +38,7 @@ pub(crate) struct Wanted {
 
 /// Starts the cluster. If `stop` is cancelled meanwhile, everything is removed again.
 pub(crate) async fn up(wanted: &Wanted, stop: &CancellationToken) -> Result<State> {
+    wanted.topology.check_naming()?;
     probe::check().await?;
     if let Some(file) = &wanted.private_registry {
         fs::read(file).with_context(|| format!("read {}", file.display()))?;
@@ -115,6 +116,11 @@ fn reusable(wanted: &Wanted, directory: &Directory) -> Result<Option<State>> {
     if state.phase != Phase::Up {
         return Ok(None);
     }
+    if state.naming != *wanted.topology.naming() {
+        bail!(
+            "cluster {name} runs with another --home-network or --node-name: `litek8s dev down --name {name}` first"
+        );
+    }
     if state.topology() != wanted.topology {
         bail!("cluster {name} runs with {}: `litek8s dev down --name {name}` first", state.layout);
     }
@@ -151,7 +157,9 @@ async fn fresh(wanted: &Wanted, directory: &Directory) -> Result<State> {
         lossy_disks: wanted.lossy_disks,
         api_vip: wanted.api_vip.clone(),
         sites: wanted.topology.has_sites(),
+        naming: wanted.topology.naming().clone(),
         off: BTreeSet::new(),
+        paused: BTreeSet::new(),
         agent_programs: wanted.agent_programs.clone(),
         proxy: None,
         publisher: None,

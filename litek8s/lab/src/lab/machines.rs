@@ -10,7 +10,7 @@ use litek8s_kernel::Netns;
 
 use super::Lab;
 use crate::machine::Machine;
-use crate::{Member, Running, ServerClock, Stopped, faults, network, power};
+use crate::{Direction, Member, Running, ServerClock, Shape, Stopped, faults, network, power, shape};
 
 impl Lab {
     /// Cuts the power of a node or a server, like `dev power-off`.
@@ -35,6 +35,38 @@ impl Lab {
     /// When there is no such member.
     pub fn freeze(&self, member: &Member) -> Result<Stopped> {
         power::stop(self.topology(), member)
+    }
+
+    /// Stops a machine's processes and pods and cuts its cables, like `dev pause`.
+    ///
+    /// # Errors
+    /// When the member is no node or server, or is off.
+    pub async fn pause(&self, member: &Member) -> Result<()> {
+        faults::set_paused(self.topology().name(), member, true).await
+    }
+
+    /// Undoes [`Lab::pause`].
+    ///
+    /// # Errors
+    /// As [`Lab::pause`].
+    pub async fn resume(&self, member: &Member) -> Result<()> {
+        faults::set_paused(self.topology().name(), member, false).await
+    }
+
+    /// Replaces the shape of these directions of the cable at a member's `eth0`, like `dev shape`.
+    ///
+    /// # Errors
+    /// When there is no such cable, or the kernel has no TAP devices.
+    pub async fn shape(&self, member: &Member, direction: Direction, shape: Shape) -> Result<()> {
+        shape::shape(self.topology().name(), member, direction, shape, self.program()).await
+    }
+
+    /// Undoes [`Lab::shape`]. Frames that are under way are lost.
+    ///
+    /// # Errors
+    /// When there is no such cable.
+    pub async fn unshape(&self, member: &Member) -> Result<()> {
+        shape::unshape(self.topology().name(), member).await
     }
 
     /// Sets the time of day of a node's agent; `None` is the right time. The first call takes effect at the agent's

@@ -91,6 +91,20 @@ async fn a_cut_cable_passes_nothing_and_keeps_its_carrier() {
 }
 
 #[tokio::test]
+async fn a_router_answers_for_its_inner_address_only_at_home() {
+    let built = Built { topology: Topology::new("labarp".parse().unwrap(), Layout::homes()) };
+    build(&built.topology).await.unwrap();
+    assert!(built.pings(&Member::Node(1), "10.99.0.1"));
+    assert!(built.pings(&Member::Node(1), "192.0.2.250"));
+    let server = open(&built.topology, &Member::Server).unwrap();
+    Links::open(&server).unwrap().add_route("10.99.0.0/24".parse().unwrap(), None, "eth0").await.unwrap();
+    assert!(built.is_silent(&Member::Server, "10.99.0.1"));
+    let entry = server.command("ip").unwrap().args(["neighbour", "show", "10.99.0.1"]).output().unwrap();
+    let entry = String::from_utf8_lossy(&entry.stdout);
+    assert!(entry.contains("10.99.0.1") && !entry.contains("lladdr"), "{entry}");
+}
+
+#[tokio::test]
 async fn down_ends_processes_nobody_wrote_down() {
     let built = Built::new("labstray").await;
     let mut child = open(&built.topology, &Member::Node(2))
@@ -136,8 +150,10 @@ fn down_removes_the_copied_kubeconfig_only_while_it_is_ours() {
             agent_programs: Default::default(),
             lossy_disks: false,
             sites: false,
+            naming: Default::default(),
             api_vip: Default::default(),
             off: Default::default(),
+            paused: Default::default(),
             proxy: None,
             publisher: None,
             phase: Phase::Up,
