@@ -128,6 +128,12 @@ spec:
                     maxItems: 64
                     type: array
                 type: object
+              failoverTimeoutSeconds:
+                description: How long a silent node keeps its VIPs, 1 to 30; 0.55 seconds if unset.
+                format: int64
+                maximum: 30.0
+                minimum: 1.0
+                type: integer
               gatewayIP:
                 description: >-
                   The gateway of the network, an address within `networkCIDR`. With `bgp`, the

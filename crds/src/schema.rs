@@ -131,6 +131,11 @@ pub(crate) fn priority(_: &mut SchemaGenerator) -> Schema {
     integer(1, 32_765)
 }
 
+/// Seconds that end before a silent node's addresses expire, and before Kubernetes finds it not ready.
+pub(crate) fn failover_timeout(_: &mut SchemaGenerator) -> Schema {
+    integer(1, 30)
+}
+
 /// A count of at least 1.
 pub(crate) fn count(_: &mut SchemaGenerator) -> Schema {
     integer(1, u32::MAX.into())

@@ -3,6 +3,8 @@
 //! The gateway of a network that is advertised by BGP lies outside it. Controllers and agents that do not know the field
 //! refuse such a network and its VIPs, so they never announce one by ARP.
 
+use std::time::Duration;
+
 use kube::CustomResource;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -60,9 +62,18 @@ pub struct VipNetworkSpec {
     /// Advertises each VIP to the BgpPeers as a host route, instead of announcing it by ARP or neighbour advertisement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bgp: Option<BgpAdvertisement>,
+    /// How long a silent node keeps its VIPs, 1 to 30; 0.55 seconds if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::failover_timeout")]
+    pub failover_timeout_seconds: Option<u32>,
 }
 
 impl VipNetworkSpec {
+    /// The silence that costs a node none of its VIPs in this network; zero if only the usual timeouts apply.
+    pub fn failover_timeout(&self) -> Duration {
+        Duration::from_secs(self.failover_timeout_seconds.unwrap_or(0).into())
+    }
+
     /// The router to which a node sends the replies of its VIPs.
     pub fn gateway_on(&self, node: &str) -> &str {
         let own = self.bgp.iter().flat_map(|bgp| &bgp.node_gateways).find(|own| own.node_name == node);
@@ -72,7 +83,13 @@ impl VipNetworkSpec {
 
 impl From<vip_network::VipNetworkSpec> for VipNetworkSpec {
     fn from(base: vip_network::VipNetworkSpec) -> Self {
-        Self { base, pool_name: None, share_across_namespaces: false, bgp: None }
+        Self {
+            base,
+            pool_name: None,
+            share_across_namespaces: false,
+            bgp: None,
+            failover_timeout_seconds: None,
+        }
     }
 }
 
