@@ -68,6 +68,8 @@ mod tests {
                 lossy_disks: false,
                 api_vip: Vec::new(),
                 sites: false,
+                naming: Default::default(),
+                paused: Default::default(),
                 off: Default::default(),
                 proxy: None,
                 publisher: None,
