@@ -9,6 +9,7 @@ shift
 
 # The parts that are programs of their own. Each takes the binary's path. All others are litek8s-bench's.
 declare -A programs=(
+    [bad-days]=bench/outages/bad_days.py
     [cluster]=bench/cluster/cluster.py
     [daily-use]=bench/daily-use/daily_use.py
     [doctor]=bench/cluster/doctor.py

@@ -31,8 +31,8 @@ class Target:
 class Requests:
     """For each target, when the requests that failed were sent."""
 
-    def __init__(self, targets: dict[str, Target]) -> None:
-        self.targets = targets
+    def __init__(self, targets: dict[str, Target], timeout: float) -> None:
+        self.targets, self.timeout = targets, timeout
         self.failed: dict[str, list[float]] = {name: [] for name in targets}
         self.answered = dict.fromkeys(targets, 0.0)
         self.replicas: dict[str, set[str]] = {name: set() for name in targets}
@@ -40,8 +40,8 @@ class Requests:
     def send(self, name: str) -> None:
         target, sent, answer = self.targets[name], time.monotonic(), ""
         with contextlib.suppress(OSError):
-            answer = fetch(target.network, target.address, target.port, timeout=TIMEOUT)
-        if answer.startswith(f"{target.app}-") and time.monotonic() - sent <= TIMEOUT:
+            answer = fetch(target.network, target.address, target.port, timeout=self.timeout)
+        if answer.startswith(f"{target.app}-") and time.monotonic() - sent <= self.timeout:
             self.answered[name] = max(self.answered[name], sent)
             self.replicas[name].add(answer)
         else:
@@ -57,7 +57,7 @@ class Requests:
     def await_served(self, seconds: float) -> None:
         """Returns when every target has answered all requests of so many seconds, from now on."""
         start = time.monotonic()
-        until = start + seconds + TIMEOUT
+        until = start + seconds + self.timeout
         self._await("still fail", lambda name: self.answered[name] >= until + self.last_failure(name, start))
 
     def await_all_replicas(self) -> None:
@@ -74,12 +74,12 @@ class Requests:
 
 
 @contextlib.contextmanager
-def asking(targets: dict[str, Target]) -> Iterator[Requests]:
-    requests, done = Requests(targets), threading.Event()
-    with ThreadPoolExecutor(len(targets) * round(3 * TIMEOUT / INTERVAL)) as pool:
+def asking(targets: dict[str, Target], interval: float = INTERVAL, timeout: float = TIMEOUT) -> Iterator[Requests]:
+    requests, done = Requests(targets, timeout), threading.Event()
+    with ThreadPoolExecutor(len(targets) * round(3 * timeout / interval)) as pool:
 
         def tick() -> None:
-            while not done.wait(INTERVAL):
+            while not done.wait(interval):
                 for name in targets:
                     pool.submit(requests.send, name)
 

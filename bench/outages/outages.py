@@ -56,19 +56,20 @@ def deploy(cluster: Cluster, client_node: str) -> Target:
     return Target(cluster.find_pod("client")[1], cluster.kubectl_get("service", "web")["spec"]["clusterIP"])
 
 
-def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target]) -> Iterator[Round]:
+def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target], traefik: bool = True) -> Iterator[Round]:
     """The node that dies has a replica of `web`, the only one of `single`, and the VIP."""
     cluster_ip = deploy(cluster, "node-3")
     apply(cluster, "single.yaml")
-    apply(cluster, "traefik.yaml", TRAEFIK=str(TRAEFIK))
     node_ip = cluster.kubectl_get("pod", "client")["status"]["hostIP"]
     services = vip | {"cluster IP": cluster_ip, "node port": Target(cluster.network("outside"), node_ip, WEB_PORT)}
     targets = services | {
-        "Traefik": Target(cluster.network("outside"), node_ip, TRAEFIK_PORT),
         "single": Target(
             cluster_ip.network, cluster.kubectl_get("service", "single")["spec"]["clusterIP"], app="single", replicas=1
         ),
     }
+    if traefik:
+        apply(cluster, "traefik.yaml", TRAEFIK=str(TRAEFIK))
+        targets["Traefik"] = Target(cluster.network("outside"), node_ip, TRAEFIK_PORT)
     for _ in range(rounds):
         await_pods(cluster, "web", 3)
         [victim] = await_pods(cluster, "single", 1)

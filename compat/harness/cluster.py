@@ -103,3 +103,12 @@ class DevCluster(Cluster):
             yield
         finally:
             self.inside("lan", "nft", "delete table bridge silent")
+
+    @contextlib.contextmanager
+    def delayed(self, member: str, round_trip: float) -> Iterator[None]:
+        """A member's line has this round trip meanwhile, in seconds. No frame is lost at the end."""
+        self.dev("shape", member, f"--delay={round(round_trip * 500)}")
+        try:
+            yield
+        finally:
+            self.dev("shape", member)

@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -132,6 +133,25 @@ class Host:
             self.daemons.append(
                 subprocess.Popen(self.command(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             )
+
+    @contextlib.contextmanager
+    def stopped(self) -> Iterator[None]:
+        """None of its processes and pods runs meanwhile."""
+        try:
+            self._signal(signal.SIGSTOP)
+            yield
+        finally:
+            self._signal(signal.SIGCONT)
+            # nsenter stops itself when its child is stopped.
+            for daemon in self.daemons:
+                daemon.send_signal(signal.SIGCONT)
+
+    def _signal(self, number: signal.Signals) -> None:
+        listed = {int(pid) for file in self.cgroups[0].path.rglob("cgroup.procs") for pid in file.read_text().split()}
+        # A process that this pid namespace cannot see is listed as 0.
+        for pid in listed - {0, *(daemon.pid for daemon in self.daemons)}:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
 
     def _end(self) -> None:
         self.daemons[0].kill()

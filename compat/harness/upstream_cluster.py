@@ -37,14 +37,29 @@ class Settings:
     kubelet_flags: tuple[str, ...] = ()
 
 
+# Kubernetes' own, except that this API server has no certificate for kubelets.
+DEFAULTS = Settings(
+    proxy_mode="iptables",
+    node_grace_period="50s",
+    kubelet_flags=("--anonymous-auth", "--authorization-mode=AlwaysAllow"),
+)
+
+
 class UpstreamCluster(Cluster):
     """Has no node at first. `cleanup` ends all of it."""
+
+    server = SERVER
 
     def __init__(self, settings: Settings, image: Path, directory: Path, cleanup: contextlib.ExitStack) -> None:
         super().__init__(directory)
         self.settings, self.image, self.cleanup = settings, image, cleanup
         self.nodes: dict[str, Host] = {}
         self._logs: dict[Path, TextIO] = {}
+        self._build_network()
+        self._start_control_plane()
+        self.api = Client(self.kubeconfig)
+
+    def _build_network(self) -> None:
         leave_network()
         run("sysctl", "-qew", "net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=0")
         bridges = {"lan": "192.0.2.254", "public": "203.0.113.254", "far": "198.51.100.254"}
@@ -53,10 +68,19 @@ class UpstreamCluster(Cluster):
             run("ip", "link", "add", bridge, "address", f"02:00:00:00:00:{number:02x}", "up", "type", "bridge")
             run("ip", "address", "add", f"{address}/24", "dev", bridge)
         run("ip", "address", "add", f"{SERVER}/24", "dev", "lan")
-        self.client = Host("client", directory, cleanup)
+        self.client = Host("client", self.directory, self.cleanup)
         self._plug(self.client, "eth0", "far", CLIENT)
-        self._start_control_plane()
-        self.api = Client(self.kubeconfig)
+
+    def address(self, node: str) -> str:
+        return address_of(node)
+
+    def _next_hop(self, source: str, node: str) -> str:
+        """Where `source` sends packets for the pods of `node`."""
+        return self.address(node)
+
+    def _connect(self, node: Host) -> None:
+        self._plug(node, "eth0", "lan", self.address(node.name))
+        self._plug(node, "eth1", "public")
 
     def _plug(self, host: Host, interface: str, bridge: str, address: str = "") -> None:
         peer = ["peer", "name", interface, "netns", str(host.pid)]
@@ -67,7 +91,7 @@ class UpstreamCluster(Cluster):
             host.shell(f"ip address add {address}/24 dev {interface}; ip route add default via {router}")
 
     def _write_kubeconfig(self, user: str, path: Path) -> Path:
-        server = {"server": f"https://{SERVER}:6443", "certificate-authority": str(self.authority)}
+        server = {"server": f"https://{self.server}:6443", "certificate-authority": str(self.authority)}
         return write_kubeconfig(path, server, self.tokens[user])
 
     def _start_control_plane(self) -> None:
@@ -78,7 +102,7 @@ class UpstreamCluster(Cluster):
         self.tokens = {user: secrets.token_hex() for user in groups}
         lines = [f"{self.tokens[user]},{user},{user},{group}".rstrip(",") for user, group in groups.items()]
         (files / "tokens.csv").write_text("\n".join(lines))
-        flags = [f"--advertise-address={SERVER}", f"--service-cluster-ip-range={SERVICES}"]
+        flags = [f"--advertise-address={self.server}", f"--service-cluster-ip-range={SERVICES}"]
         flags += ["--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement"]
         servers.kube_apiserver(programs, 2379, 2380, *flags, "--kubelet-preferred-address-types=InternalIP")
         # The server's own certificate comes with the CA that it made for it.
@@ -111,14 +135,13 @@ class UpstreamCluster(Cluster):
 
     def _boot(self, number: int) -> Host:
         node = self.nodes[f"node-{number}"] = Host(f"node-{number}", self.directory, self.cleanup)
-        self._plug(node, "eth0", "lan", address_of(node.name))
-        self._plug(node, "eth1", "public")
+        self._connect(node)
         # As kubeadm demands.
         node.shell("sysctl -qw net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1")
         self._write_kubeconfig(f"system:node:{node.name}", node.directory / "kubelet.conf")
         (node.directory / "images").mkdir()
         (node.directory / "images/litek8s.tar").symlink_to(self.image)
-        flags = [f"--node-ip={address_of(node.name)}", *self.settings.kubelet_flags]
+        flags = [f"--node-ip={self.address(node.name)}", *self.settings.kubelet_flags]
         node.start("kubelet", HARNESS / "kubelet.sh", TOOLS, node.directory, *flags)
         return node
 
@@ -135,7 +158,7 @@ class UpstreamCluster(Cluster):
         if self.settings.pod_network:
             for other in self.nodes.values():
                 if other is not node:
-                    other.shell(f"ip route add {pods} via {address_of(node.name)}")
+                    other.shell(f"ip route add {pods} via {self._next_hop(other.name, node.name)}")
             node.shell(f"iptables -t nat -A POSTROUTING -s {PODS} ! -d {PODS} -j MASQUERADE")
             network = (HARNESS / "bridge.conflist").read_text().replace("POD_CIDR", pods)
             (node.directory / "cni/10-pods.conflist").write_text(network)
@@ -220,10 +243,7 @@ class UpstreamCluster(Cluster):
 
 def upstream_with_defaults(cleanup: contextlib.ExitStack, nodes: int = 3) -> UpstreamCluster:
     """The peer of benchmarks."""
-    # Its API server has no certificate for kubelets.
-    flags = ("--anonymous-auth", "--authorization-mode=AlwaysAllow")
-    defaults = Settings(proxy_mode="iptables", node_grace_period="50s", kubelet_flags=flags)
-    cluster = UpstreamCluster(defaults, BUSYBOX, scratch_directory(cleanup), cleanup)
+    cluster = UpstreamCluster(DEFAULTS, BUSYBOX, scratch_directory(cleanup), cleanup)
     cluster.add_nodes(nodes)
     return cluster
 
