@@ -38,6 +38,8 @@ mod csi;
 mod dev_cluster;
 #[path = "e2e/dev_images.rs"]
 mod dev_images;
+#[path = "e2e/dev_lines.rs"]
+mod dev_lines;
 #[path = "e2e/dev_nodes.rs"]
 mod dev_nodes;
 #[path = "e2e/dev_servers.rs"]
