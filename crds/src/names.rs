@@ -192,5 +192,7 @@ pub const ANNOTATION_SERVICE_PORTS: &str = "litek8s.dev/service-ports";
 /// Condition of a Service of type LoadBalancer, by the API server: whether the nodes serve its ports. They open the
 /// ports of those Services that have the condition, whatever its status.
 pub const CONDITION_LOAD_BALANCER_PORTS: &str = "litek8s.dev/LoadBalancerPortsReady";
+/// Reason of a Service's Event: the nodes have closed its ports, because it gets a VIP instead.
+pub const REASON_PORTS_CLOSED: &str = "LoadBalancerPortsClosed";
 /// Condition of a Service, by the API server: present, and false, while a node cannot give it a NodePort.
 pub const CONDITION_NODE_PORTS: &str = "litek8s.dev/NodePortsReady";

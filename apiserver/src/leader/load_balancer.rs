@@ -142,13 +142,13 @@ async fn write(
     let mut service = served.value(object)?;
     service["status"] = serde_json::to_value(decision.status).map_err(Status::internal)?;
     client.update(&served, "status", service).await?;
-    for message in &decision.conflicts {
+    for (reason, message) in &decision.warnings {
         let event = NewEvent {
             component: ACCOUNT,
             api_version: "v1",
             kind: "Service",
             type_: "Warning",
-            reason: decide::PORT_CONFLICT,
+            reason,
             message,
         };
         events.record(&client, object, event).await;

@@ -52,8 +52,7 @@ impl MissingTunnels {
             return ports;
         }
         let before = service.status.clone().unwrap_or_default();
-        let mut decision =
-            ports.unwrap_or_else(|| Decision { status: before.clone(), conflicts: Vec::new() });
+        let mut decision = ports.unwrap_or_else(|| Decision { status: before.clone(), warnings: Vec::new() });
         let verdict = match annotation(service) {
             None | Some("false") => None,
             Some("true") => Some(self.verdict()),

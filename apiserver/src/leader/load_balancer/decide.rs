@@ -14,7 +14,7 @@ use litek8s_crds::{Port, PortReport, PortReports, PortState};
 use litek8s_machinery::object::condition::{status_of, transition_time};
 
 /// The reason of a condition, and of its Event, when a port has another owner.
-pub(super) const PORT_CONFLICT: &str = "PortConflict";
+const PORT_CONFLICT: &str = "PortConflict";
 /// `ipMode` of the nodes' addresses. With `VIP`, every proxy would catch connections to them, whoever has the port on
 /// that node.
 const PROXY: &str = "Proxy";
@@ -84,8 +84,8 @@ pub(super) struct Facts<'a> {
 #[derive(Debug)]
 pub(super) struct Decision {
     pub(super) status: ServiceStatus,
-    /// The messages of the conditions that report a new conflict.
-    pub(super) conflicts: Vec<String>,
+    /// The Events to record, as reason and message.
+    pub(super) warnings: Vec<(&'static str, String)>,
 }
 
 /// Whether a condition holds, with its reason and message.
@@ -115,13 +115,18 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
         spec.ports.iter().flatten().filter_map(of).collect()
     };
     let before = service.status.clone().unwrap_or_default();
-    let mut decision = Decision { status: before.clone(), conflicts: Vec::new() };
+    let mut decision = Decision { status: before.clone(), warnings: Vec::new() };
     let (mut addresses, mut verdict) = (Vec::new(), None);
     if is_ours(service, spec, facts) {
         let ports = ports(Port::load_balancer);
         addresses = serving(&key, spec, &ports, facts);
         verdict =
             conflicts(&key, &ports, facts).or_else(|| Some(readiness(service, !addresses.is_empty(), facts)));
+    } else if facts.vips_are_default == Some(true)
+        && spec.type_.as_deref() == Some("LoadBalancer")
+        && has_condition(service, CONDITION_LOAD_BALANCER_PORTS)
+    {
+        decision.warnings.push((names::REASON_PORTS_CLOSED, closed_message(&ports(Port::load_balancer))));
     }
     if (verdict.is_some() || has_condition(service, CONDITION_LOAD_BALANCER_PORTS))
         && !has_foreign_ingress(service)
@@ -133,6 +138,15 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
     decision.set(CONDITION_LOAD_BALANCER_PORTS, verdict, facts.now);
     decision.set(CONDITION_NODE_PORTS, conflicts(&key, &ports(Port::node_port), facts), facts.now);
     (decision.status != before).then_some(decision)
+}
+
+fn closed_message(ports: &[Port]) -> String {
+    format!(
+        "the nodes' own addresses, public ones too, no longer serve {}: with defaultLoadBalancer in the VipConfig it \
+         gets a VIP instead. To have both, turn that off and add a second Service with loadBalancerClass {}",
+        abridge(&Vec::from_iter(ports.iter().map(Port::to_string)), ", "),
+        names::LOAD_BALANCER_CLASS
+    )
 }
 
 /// Whether the nodes are to serve the Service on its own ports. The VIP controller takes exactly the Services without
@@ -247,7 +261,7 @@ impl Decision {
         let conditions = self.status.conditions.get_or_insert_default();
         let (old, status) = (at.map(|at| &conditions[at]), status_of(holds));
         if reason == PORT_CONFLICT && old.is_none_or(|old| old.message != message) {
-            self.conflicts.push(message.clone());
+            self.warnings.push((reason, message.clone()));
         }
         let before = old.map(|old| (old.status.as_str(), old.last_transition_time.clone()));
         let new = Condition {
