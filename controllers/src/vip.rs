@@ -6,6 +6,7 @@
 mod details;
 mod facts;
 mod failover;
+mod membership;
 
 mod config;
 mod marks;
@@ -23,6 +24,7 @@ mod sharing;
 mod allocate;
 mod avoid;
 mod board;
+mod damping;
 mod egress;
 mod groups;
 mod guard;

@@ -13,6 +13,7 @@ mod definitions;
 mod finding;
 mod schema;
 
+pub mod attachment;
 pub mod extended;
 pub mod names;
 pub mod policy;

@@ -6,7 +6,7 @@ mod mesh;
 mod reported;
 mod specs;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -123,6 +123,7 @@ impl VipDiagnosis {
         diagnosis.controller(snapshot.cluster);
         diagnosis.mistaken(snapshot);
         diagnosis.overlooked(snapshot);
+        diagnosis.closed_ports(snapshot);
         diagnosis
     }
 
@@ -237,7 +238,7 @@ impl VipDiagnosis {
                     .any(|agent| finding.explains(&agent.node) && states.of(&agent.node).is_lost())
         };
         self.findings.extend(states.findings().into_iter().filter(is_about_agent));
-        let mut heard = BTreeSet::new();
+        let (mut heard, details) = (BTreeSet::new(), snapshot.details());
         for agent in agents {
             heard.insert(agent.node.as_str());
             let object = format!("Node {}", agent.node);
@@ -245,7 +246,7 @@ impl VipDiagnosis {
                 // What it found last may no longer hold.
                 continue;
             }
-            for finding in &agent.findings {
+            for finding in agent.findings.iter().filter(|one| !details.explains(&agent.node, one)) {
                 let wrong = cures::severity(&finding.reason) == Severity::Error;
                 self.find(wrong, object.as_str(), &finding.reason, &finding.message);
             }
@@ -322,6 +323,21 @@ impl VipDiagnosis {
                      node's (Calico: IP_AUTODETECTION_METHOD=kubernetes-internal-ip, Flannel: --iface)"
                 );
                 self.find(true, object.as_str(), "VipTakenForNode", &message);
+            }
+        }
+    }
+
+    /// Finds Services that `defaultLoadBalancer` has taken off the nodes' ports. That may be meant, so the finding
+    /// expires with the server's Event.
+    fn closed_ports(&mut self, snapshot: &VipSnapshot) {
+        let (objects, reason) = (&snapshot.objects, names::REASON_PORTS_CLOSED);
+        let events = snapshot.cluster.warnings.iter().filter(|event| event.reason.as_deref() == Some(reason));
+        let messages: BTreeMap<_, _> = events
+            .filter_map(|event| event.involved_object.uid.as_ref().zip(event.message.as_ref()))
+            .collect();
+        for service in objects.services.iter().filter(|service| objects.balances(service)) {
+            if let Some(message) = service.metadata.uid.as_ref().and_then(|uid| messages.get(uid)) {
+                self.find(false, title(&**service), reason, message);
             }
         }
     }

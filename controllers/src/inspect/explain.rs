@@ -143,6 +143,7 @@ fn address(
         agent
             .findings
             .iter()
+            .filter(|found| !snapshot.details().explains(&agent.node, found))
             .map(move |found| format!("Node {}, {}: {}", agent.node, found.reason, found.message))
     });
     Address {

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
+use litek8s_crds::attachment::{self, AttachmentReports};
 use litek8s_crds::{BgpSession, Finding, Takeovers, names};
 use litek8s_podspec::failover::ANNOTATION_UNREACHABLE_PEERS;
 
@@ -47,6 +48,10 @@ pub(crate) struct LeaseFact {
     pub(crate) passed: bool,
     /// What it finds wrong with its node.
     pub(crate) findings: Vec<Finding>,
+    /// What it observes on the VipNetworks' interfaces; `None` if it does not report that.
+    pub(crate) attachments: Option<AttachmentReports>,
+    /// When it started, by its own clock.
+    pub(crate) started: Option<Timestamp>,
     /// Its session with each BgpPeer; `None` if it speaks no BGP.
     pub(crate) bgp_sessions: Option<BTreeMap<String, BgpSession>>,
     /// The VIPs that it holds as a successor; `None` if it cannot take any over.
@@ -86,6 +91,8 @@ impl LeaseFact {
             unserved,
             passed,
             findings: findings.unwrap_or_default(),
+            attachments: text(attachment::ANNOTATION).and_then(|text| serde_json::from_str(text).ok()),
+            started: lease.spec.as_ref().and_then(|spec| spec.acquire_time.as_ref()).map(|time| time.0),
             bgp_sessions: text(names::ANNOTATION_BGP_SESSIONS)
                 .and_then(|text| serde_json::from_str(text).ok()),
             takeovers: text(names::ANNOTATION_TAKEN_OVER).map(|text| Takeovers::parse(text)),
@@ -108,6 +115,7 @@ impl LeaseFact {
     fn differs(&self, other: &Self) -> bool {
         (&self.unreachable, &self.absent, &self.unserved, self.passed)
             != (&other.unreachable, &other.absent, &other.unserved, other.passed)
+            || self.attachments != other.attachments
             || self.bgp_sessions != other.bgp_sessions
             || (&self.findings, &self.takeovers, &self.unreachable_peers)
                 != (&other.findings, &other.takeovers, &other.unreachable_peers)

@@ -14,6 +14,7 @@ use super::config::Rules;
 use super::details::Details;
 use super::endpoints::{self, Endpoints};
 use super::facts::{Facts, NodeFact};
+use super::membership::Exclusion;
 use super::memory::{Memory, SeatKey, Wish};
 use super::networks::Network;
 use super::quota::Shares;
@@ -41,6 +42,7 @@ impl<'a> Allocator<'a> {
     pub(crate) fn run(&mut self, facts: &Facts, tables: &mut [Table<'a>]) {
         let (avoided, wake) = self.memory.avoided.next(facts);
         self.next.avoided = avoided;
+        self.next.damping = self.memory.damping.next(&self.details.failover.heartbeats, self.now);
         self.wake = wake;
         for table in tables.iter_mut() {
             table.shares = self.shares(table);
@@ -85,20 +87,34 @@ impl<'a> Allocator<'a> {
         }
         let fact = self.nodes.get(node)?;
         let name = &network.fact.name;
-        if !network.reaches(fact) {
+        let exclusion = self.details.exclusion(name, node);
+        if !network.reaches(fact) || exclusion == Some(Exclusion::OtherNetwork) {
             return Some(format!("Node {node} is not on VipNetwork {name}"));
         }
-        fact.unserved.get(name).map(|why| format!("Node {node} cannot serve VipNetwork {name}: {why}"))
+        if self.failover_deadline(network, node).is_some() {
+            return Some(format!("Node {node} does not answer"));
+        }
+        let off_link = exclusion.filter(|found| *found == Exclusion::OffLink).map(Exclusion::describe);
+        let why = fact.unserved.get(name).map(String::as_str).or(off_link)?;
+        Some(format!("Node {node} cannot serve VipNetwork {name}: {why}"))
+    }
+
+    /// When a node that does not answer loses its VIPs of this network, if that is delayed.
+    fn failover_deadline(&self, network: &Network<'_>, node: &str) -> Option<Timestamp> {
+        let timeout = self.details.failover.timeouts.get(&network.fact.name);
+        self.next.damping.deadline(node, timeout.copied().unwrap_or_default())
     }
 
     /// Whether a node may get an additional VIP of this network.
     pub(super) fn takes(&self, network: &Network<'_>, node: &str) -> bool {
-        self.unfit(network, node).is_none() && self.nodes.get(node).is_some_and(|fact| fact.mute.is_none())
+        self.unfit(network, node).is_none()
+            && self.details.exclusion(&network.fact.name, node).is_none()
+            && self.nodes.get(node).is_some_and(|fact| fact.mute.is_none())
     }
 
     /// Whether nothing is known against a node passing this network's traffic on to other nodes.
     pub(super) fn can_forward(&self, network: &Network<'_>, node: &str) -> bool {
-        self.details.not_forwarding.get(&network.fact.name).is_none_or(|nodes| !nodes.contains(node))
+        self.details.memberships.get(&network.fact.name).is_none_or(|one| !one.not_forwarding.contains(node))
     }
 
     /// The nodes that may get a VIP of this network without having an endpoint.

@@ -37,6 +37,10 @@ pub(crate) enum Why {
     Forwarded,
     /// Its node has no ready endpoint, but a silent agent, which cannot release it. It moves at this time.
     Unreleased(Timestamp),
+    /// Its node does not answer, and has until this time to return.
+    AwaitsHolder(Timestamp),
+    /// Its only endpoints are on other nodes, which do not answer and may return.
+    AwaitsEndpoint,
     /// Its site is cut off or just back.
     CutOff(Grace),
     /// It had no node before.
@@ -62,6 +66,8 @@ impl Why {
             | Self::Bare(_)
             | Self::Forwarded
             | Self::Unreleased(_)
+            | Self::AwaitsHolder(_)
+            | Self::AwaitsEndpoint
             | Self::CutOff(_)
             | Self::Assigned => None,
         }

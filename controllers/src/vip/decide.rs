@@ -86,7 +86,7 @@ pub(super) fn decide_all(facts: &Facts, details: &Details, memory: &Memory) -> (
     }
     let taken = Taken::new(facts, details, &networks);
     let networks =
-        facts.networks.iter().map(|fact| report::network(fact, &networks, facts, &taken)).collect();
+        facts.networks.iter().map(|fact| report::network(fact, &networks, facts, details, &taken)).collect();
     let Allocator { mut next, wake, .. } = allocator;
     next.given = pool::given(facts);
     let releases = release::decide(facts, memory, &mut next);

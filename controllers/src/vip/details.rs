@@ -9,17 +9,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::ResourceExt;
 use litek8s_crds::extended::BgpAdvertisement;
-use litek8s_crds::{ServicePorts, names};
+use litek8s_crds::{Finding, ServicePorts, names};
 
 use super::facts::ServiceFact;
 use super::failover::Failover;
 use super::gather::{Objects, SERVICE_NAME};
 use super::guard::KubeletGuards;
+use super::membership::{Exclusion, Membership};
 use super::sharing::{Sharing, Terms};
 use crate::cidr;
-
-/// The reasons of an agent's findings that a VipNetwork is not on its interface, or is not forwarded from there.
-const NOT_FORWARDING: [&str; 3] = ["WrongNetwork", "WrongInterface", "ForwardingOff"];
 
 /// What is known besides the facts. The default knows nothing, and nothing is concluded from it.
 #[derive(Debug, Clone, Default)]
@@ -41,8 +39,8 @@ pub(crate) struct Details {
     pub(crate) bgp: BTreeMap<String, BgpAdvertisement>,
     pub(crate) guards: KubeletGuards,
     pub(crate) failover: Failover,
-    /// By VipNetwork, the nodes that could not pass its traffic on to the endpoints of other nodes.
-    pub(crate) not_forwarding: BTreeMap<String, BTreeSet<String>>,
+    /// By VipNetwork.
+    pub(crate) memberships: BTreeMap<String, Membership>,
 }
 
 /// What is known of a Service besides its [`ServiceFact`](super::ServiceFact).
@@ -77,6 +75,7 @@ impl Details {
         let reasons = objects.addresses.iter().filter_map(|address| {
             Some((address.uid()?, address.annotations().get(names::ANNOTATION_PLACEMENT)?.clone()))
         });
+        let failover = Failover::of(objects, now);
         Self {
             reasons: reasons.collect(),
             services: services.collect(),
@@ -91,13 +90,20 @@ impl Details {
                 .collect(),
             sharing: sharing(objects),
             guards: KubeletGuards::of(objects),
-            failover: Failover::of(objects, now),
-            not_forwarding: objects
-                .networks
-                .iter()
-                .map(|network| (network.name_any(), not_forwarding(objects, &network.name_any())))
+            memberships: (objects.networks.iter())
+                .map(|network| (network.name_any(), Membership::of(network, objects, &failover.outages)))
                 .collect(),
+            failover,
         }
+    }
+
+    pub(super) fn exclusion(&self, network: &str, node: &str) -> Option<Exclusion> {
+        self.memberships.get(network)?.excluded.get(node).copied()
+    }
+
+    /// Whether an agent's finding is about a VipNetwork that its node is not on, and so needs no fix.
+    pub(crate) fn explains(&self, node: &str, finding: &Finding) -> bool {
+        self.memberships.values().filter_map(|one| one.explained.get(node)).any(|all| all.contains(finding))
     }
 
     pub(super) fn is_proxied(&self, service: &ServiceFact) -> bool {
@@ -140,17 +146,6 @@ fn is_proxied(service: &Service) -> bool {
         spec.external_traffic_policy.as_deref() != Some("Local")
             && spec.cluster_ip.as_deref().is_some_and(|ip| cidr::address(ip).is_some())
     })
-}
-
-/// A finding names its VipNetwork only in its message, also in the agents of earlier releases.
-fn not_forwarding(objects: &Objects, network: &str) -> BTreeSet<String> {
-    let named = format!("VipNetwork {network} ");
-    let leases = objects.leases.iter().filter(|lease| {
-        let mut findings = lease.findings.iter();
-        findings
-            .any(|found| NOT_FORWARDING.contains(&found.reason.as_str()) && found.message.contains(&named))
-    });
-    leases.map(|lease| lease.node.clone()).collect()
 }
 
 fn ports(service: &Service) -> ServicePorts {

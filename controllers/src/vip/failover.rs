@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use litek8s_crds::{VipSuccessor, names};
 
+use super::damping::Heartbeat;
 use super::facts::AddressFact;
-use super::gather::Objects;
+use super::gather::{Objects, is_eligible};
 use crate::runtime::outage::{self, Outage, Outages};
 
 #[derive(Debug, Clone, Default)]
@@ -24,12 +25,19 @@ pub(crate) struct Failover {
     pub(crate) capable: BTreeSet<String>,
     /// By VIP, the live nodes that have taken it over, each with the UID of the VipAddress that named it.
     pub(crate) takeovers: BTreeMap<IpAddr, BTreeMap<String, String>>,
+    /// By node.
+    pub(crate) heartbeats: BTreeMap<String, Heartbeat>,
+    /// `failoverTimeoutSeconds`, by VipNetwork.
+    pub(crate) timeouts: BTreeMap<String, SignedDuration>,
 }
 
 impl Failover {
     pub(super) fn of(objects: &Objects, now: Timestamp) -> Self {
         let outages = outage::judge(&objects.nodes, &objects.leases, now).0;
-        let mut this = Self { outages, ..Self::default() };
+        let heartbeats = heartbeats(objects, &outages);
+        let timeouts = (objects.networks.iter())
+            .filter_map(|one| Some((one.name_any(), one.spec.failover_timeout().try_into().ok()?)));
+        let mut this = Self { outages, heartbeats, timeouts: timeouts.collect(), ..Self::default() };
         for lease in &objects.leases {
             if !lease.is_current(now) {
                 this.overdue.insert(lease.node.clone());
@@ -71,4 +79,24 @@ impl Failover {
     pub(super) fn is_dead(&self, node: &str) -> bool {
         self.outages.get(node) == Some(&Outage::Dead)
     }
+}
+
+fn heartbeats(objects: &Objects, outages: &Outages) -> BTreeMap<String, Heartbeat> {
+    let mut monitors: BTreeMap<&String, usize> = BTreeMap::new();
+    let live = objects.leases.iter().filter(|lease| !outages.contains_key(&lease.node));
+    for node in live.flat_map(|lease| lease.absent.keys()) {
+        *monitors.entry(node).or_default() += 1;
+    }
+    let leases: BTreeMap<_, _> = objects.leases.iter().map(|lease| (&lease.node, lease)).collect();
+    let heartbeats = objects.nodes.iter().filter_map(|node| {
+        let lease = leases.get(node.metadata.name.as_ref()?).filter(|lease| is_eligible(node, lease))?;
+        let heartbeat = Heartbeat {
+            heard: lease.heard,
+            started: lease.started,
+            is_dead: outages.get(&lease.node) == Some(&Outage::Dead),
+            is_absent: monitors.get(&lease.node).is_some_and(|count| *count > 1),
+        };
+        Some((lease.node.clone(), heartbeat))
+    });
+    heartbeats.collect()
 }

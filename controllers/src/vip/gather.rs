@@ -221,7 +221,6 @@ fn node(node: &Node, outages: &Outages, leases: &[LeaseFact]) -> NodeFact {
         Some(_) if outage == Some(Outage::Silent) => Some("its agent is silent"),
         Some(_) | None => None,
     };
-    let addresses = status.and_then(|status| status.addresses.as_ref());
     let agent_ready = lease.is_some_and(|lease| lease.passed) && outage.is_none();
     let (held, taints): (Vec<&Taint>, Vec<&Taint>) =
         taints.into_iter().flatten().partition(|taint| taint.key == names::TAINT_AGENT_NOT_READY);
@@ -233,15 +232,21 @@ fn node(node: &Node, outages: &Outages, leases: &[LeaseFact]) -> NodeFact {
         silent: outage == Some(Outage::Dead),
         mute: mute.map(str::to_owned),
         unserved: lease.map(|lease| lease.unserved.clone()).unwrap_or_default(),
-        addresses: addresses
-            .into_iter()
-            .flatten()
-            .filter(|address| address.type_.ends_with("IP"))
-            .filter_map(|address| cidr::address(&address.address))
-            .collect(),
+        addresses: node_addresses(node),
         freed: (agent_ready && !held.is_empty())
             .then(|| Freed { version: node.resource_version().unwrap_or_default(), taints: json!(taints) }),
     }
+}
+
+/// The IP addresses in a Node's status.
+pub(super) fn node_addresses(node: &Node) -> Vec<IpAddr> {
+    let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    all.filter(|one| one.type_.ends_with("IP")).filter_map(|one| cidr::address(&one.address)).collect()
+}
+
+/// Whether a node could hold VIPs if it answered: it is not drained, out of service or the like.
+pub(super) fn is_eligible(object: &Node, lease: &LeaseFact) -> bool {
+    node(object, &Outages::new(), std::slice::from_ref(lease)).unfit.is_none()
 }
 
 fn service(service: &Service, request: Option<Request>, endpoints: Vec<EndpointFact>) -> ServiceFact {

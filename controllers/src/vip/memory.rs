@@ -11,6 +11,7 @@ use litek8s_crds::{VipService, WantedMove};
 
 use super::allocate::later;
 use super::avoid::Avoided;
+use super::damping::Damping;
 use super::decision::Subject;
 use super::facts::{AddressFact, Facts};
 use super::marks::Slot;
@@ -64,6 +65,8 @@ pub struct Memory {
     pub(crate) intents: BTreeMap<SeatKey, Intent>,
     /// Nodes whose kernel refused a VIP.
     pub(crate) avoided: Avoided,
+    /// The silences and false alarms of nodes.
+    pub(crate) damping: Damping,
     /// Pool addresses allocated to Services that name none, by UID: their status may not show them yet.
     pub(crate) given: BTreeMap<String, Vec<IpAddr>>,
     /// The last Event message about an object, or about an address it lists; it is not repeated.

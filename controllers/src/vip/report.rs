@@ -11,7 +11,9 @@ use super::allocate::{Allocator, later};
 use super::annotations;
 use super::board::{Seat, Table, Why};
 use super::config::ConfigJudgement;
+use super::details::Details;
 use super::facts::{AddressFact, ConfigFact, Facts, NetworkFact};
+use super::membership::Exclusion;
 use super::memory::SeatKey;
 use super::networks::{NetworkProblem, Networks};
 use super::pool::Taken;
@@ -131,6 +133,7 @@ pub(crate) fn network(
     fact: &NetworkFact,
     networks: &Networks<'_>,
     facts: &Facts,
+    details: &Details,
     taken: &Taken,
 ) -> NetworkReport {
     let used =
@@ -155,7 +158,7 @@ pub(crate) fn network(
         generation: fact.generation,
         accepted,
         ready,
-        degraded: degraded(fact, facts),
+        degraded: degraded(fact, facts, details),
         used: i64::try_from(used).unwrap_or(i64::MAX),
         size: cidr::network(&fact.spec.network_cidr).map_or(0, if is_advertised { addresses } else { size }),
         free: enabled.and_then(|network| taken.free(network)),
@@ -176,18 +179,33 @@ fn addresses(network: IpNet) -> i64 {
 }
 
 /// The condition `Degraded` of a network: some nodes cannot serve it, or another machine uses one of its addresses.
-fn degraded(network: &NetworkFact, facts: &Facts) -> Verdict {
+fn degraded(network: &NetworkFact, facts: &Facts, details: &Details) -> Verdict {
     // A silent agent's last report is ignored: the agent may have been removed from that node for good.
     let heard = facts.nodes.iter().filter(|node| node.mute.is_none() && !node.silent);
-    let unserved =
-        heard.filter_map(|node| Some(format!("{}: {}", node.name, node.unserved.get(&network.name)?)));
+    let exclusion = |node: &str| details.exclusion(&network.name, node);
+    let unserved = heard.filter_map(|node| {
+        let why = match exclusion(&node.name) {
+            Some(Exclusion::OtherNetwork) => return None,
+            Some(off_link @ Exclusion::OffLink) => off_link.describe(),
+            Some(Exclusion::Unconfirmed) | None => node.unserved.get(&network.name)?.as_str(),
+        };
+        Some(format!("{}: {why}", node.name))
+    });
     let conflicts = facts.addresses.iter().filter(|address| address.spec.network == network.name);
     let conflicts = conflicts.filter_map(|address| {
         Some(format!("{} on {}: {}", address.ip()?, address.spec.node, address.conflict.as_ref()?))
     });
     let (unserved, conflicts) = (listed(unserved.collect()), listed(conflicts.collect()));
     match (unserved, conflicts) {
-        (None, None) => Verdict::new(false, "Served", "no node reports a problem with it"),
+        (None, None) => {
+            let others =
+                facts.nodes.iter().filter(|node| exclusion(&node.name) == Some(Exclusion::OtherNetwork));
+            let message = match listed(others.map(|node| node.name.clone()).collect()) {
+                Some(nodes) => format!("no node on it reports a problem; on other networks: {nodes}"),
+                None => "no node reports a problem with it".to_owned(),
+            };
+            Verdict::new(false, "Served", message)
+        }
         (Some(nodes), None) => Verdict::new(true, "NodesCannotServe", nodes),
         (None, Some(addresses)) => Verdict::new(true, "AddressConflict", addresses),
         (Some(nodes), Some(addresses)) => {
@@ -360,6 +378,8 @@ fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> Str
         }
         Why::CutOff(Grace::Open) => "it stays while its site is cut off".to_owned(),
         Why::CutOff(Grace::Until(end)) => format!("its site is back, and has until {end} to report"),
+        Why::AwaitsHolder(until) => format!("the node does not answer, and has until {until} to return"),
+        Why::AwaitsEndpoint => "it stays while the nodes of its endpoints may return".to_owned(),
         Why::Frozen => "nothing changes while its network or the VipConfig cannot be used".to_owned(),
         Why::Leaving(None) => "its endpoints are terminating, and no other node has a ready one".to_owned(),
         Why::Leaving(Some(until)) => format!("its endpoints are terminating, it goes at {until}"),
@@ -394,7 +414,7 @@ mod tests {
     fn an_address_that_somebody_else_has_is_told_of_at_its_network() {
         let mut facts = super::super::fixture::facts();
         let said = |facts: &Facts| {
-            let found = degraded(&facts.networks[0], facts);
+            let found = degraded(&facts.networks[0], facts, &Details::default());
             (found.good, found.reason, found.message)
         };
         assert!(!said(&facts).0);

@@ -1,17 +1,21 @@
 //! Compares a VipNetwork with what this node observes on the network's interface: the router's answers, the node's own
-//! addresses, and whether it forwards. The findings only warn. Pure.
+//! addresses, and whether it forwards. Whether the node gets VIPs is left to the controller. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_crds::attachment::{Addressing, AttachmentReport, RouterState};
 use litek8s_crds::{Finding, VipNetworkSpec};
 use litek8s_plan::{IPVS_INTERFACE, Interface};
 
 use super::fitness::finding;
-use super::routers::{Router, Routers};
+use super::routers::{Router, RouterStates};
 
-/// A VipNetwork on an interface of this node that is up and has a carrier.
+/// How many of an interface's networks are reported, which limits the size of the Lease.
+const MAX_PREFIXES: usize = 8;
+
+/// A VipNetwork that selects this node.
 #[derive(Debug)]
 pub(crate) struct Attachment<'a> {
     network: &'a str,
@@ -20,51 +24,80 @@ pub(crate) struct Attachment<'a> {
     /// Whether it has clients beyond its router.
     routed: bool,
     name: &'a str,
-    interface: &'a Interface,
+    interfaces: &'a BTreeMap<String, Interface>,
+    /// The interface `name`, if it exists and packets can reach it.
+    usable: Option<&'a Interface>,
 }
 
 impl<'a> Attachment<'a> {
-    /// `None` if the interface `name` cannot be used or the specification is invalid, which others report.
+    /// `None` if the specification is invalid, which others report.
     pub(crate) fn new(
         network: &'a str,
         spec: &VipNetworkSpec,
         name: &'a str,
         interfaces: &'a BTreeMap<String, Interface>,
+        is_usable: bool,
     ) -> Option<Self> {
-        let interface = interfaces.get(name).filter(|interface| interface.up && interface.carrier)?;
+        let usable = interfaces.get(name).filter(|_| is_usable);
         let (cidr, gateway): (IpNet, IpAddr) =
             (spec.network_cidr.parse().ok()?, spec.gateway_ip.parse().ok()?);
         // With BGP, the network on the link is not that of the VIPs.
-        let cidr = if cidr.contains(&gateway) { cidr } else { interface.network_of(gateway) };
+        let cidr = usable.filter(|_| !cidr.contains(&gateway)).map_or(cidr, |link| link.network_of(gateway));
         let mut sources = spec.source_cidrs.iter().filter_map(|text| text.parse::<IpNet>().ok());
         let routed = sources.any(|source| !cidr.contains(&source));
-        Some(Self { network, cidr, gateway, routed, name, interface })
+        Some(Self { network, cidr, gateway, routed, name, interfaces, usable })
     }
 
     /// The router to probe. There is none on a link without hardware addresses, or if this node is the router.
     pub(crate) fn router(&self) -> Option<Router> {
-        let is_router = self.interface.foreign.iter().any(|own| own.addr() == self.gateway);
-        (self.interface.mac.is_some() && !is_router).then(|| Router {
+        let interface = self.usable?;
+        let is_router = interface.foreign.iter().any(|own| own.addr() == self.gateway);
+        (interface.mac.is_some() && !is_router).then(|| Router {
             interface: self.name.to_owned(),
-            index: self.interface.index,
+            index: interface.index,
             address: self.gateway,
         })
     }
 
     /// `forwards` says whether the node forwards packets of that address's family that arrive on that interface.
-    pub(crate) fn findings(
+    pub(crate) fn report(
         &self,
-        interfaces: &BTreeMap<String, Interface>,
-        silent: &Routers,
+        routers: &RouterStates,
         forwards: impl Fn(&str, IpAddr) -> bool,
-    ) -> Vec<Finding> {
+    ) -> AttachmentReport {
+        let state = |router| routers.get(&router).copied().unwrap_or(RouterState::Probing);
+        let router = self.router().map_or(RouterState::NotProbed, state);
+        let mut report = AttachmentReport::new(self.name, self.gateway, self.addressing(), router);
+        report.prefixes = self.addresses(self.name).map(|own| own.trunc()).take(MAX_PREFIXES).collect();
+        if self.usable.is_some() {
+            report.forwards = forwards(self.name, self.gateway);
+            report.findings = self.findings(router, report.forwards);
+        }
+        report
+    }
+
+    fn addressing(&self) -> Addressing {
+        if self.own(self.name).next().is_some() {
+            Addressing::InNetwork
+        } else if self.other_interface().is_some() {
+            Addressing::OtherInterface
+        } else if self.other_network().is_some() {
+            Addressing::OtherNetwork
+        } else if self.interfaces.contains_key(self.name) {
+            Addressing::Unnumbered
+        } else {
+            Addressing::NoInterface
+        }
+    }
+
+    fn findings(&self, router: RouterState, forwards: bool) -> Vec<Finding> {
         let Self { network, cidr, name, gateway, .. } = self;
         let mut found = Vec::new();
-        if self.router().is_some_and(|router| silent.contains(&router)) {
-            found.push(self.silence(interfaces));
+        if matches!(router, RouterState::Silent | RouterState::Lost(_)) {
+            found.push(self.silence(router));
         }
         let hosts = |own: &IpNet| own.prefix_len() < own.max_prefix_len();
-        if let Some(own) = self.own(self.interface).filter(hosts).min_by_key(IpNet::prefix_len)
+        if let Some(own) = self.own(name).filter(hosts).min_by_key(IpNet::prefix_len)
             && own.prefix_len() > cidr.prefix_len()
         {
             let link = own.trunc();
@@ -76,7 +109,7 @@ impl<'a> Attachment<'a> {
                 ),
             ));
         }
-        if !forwards(name, *gateway) {
+        if !forwards {
             let sysctl =
                 if gateway.is_ipv4() { "net.ipv4.ip_forward" } else { "net.ipv6.conf.all.forwarding" };
             found.push(finding(
@@ -87,30 +120,47 @@ impl<'a> Attachment<'a> {
         found
     }
 
-    /// The node's own addresses in the network on an interface.
-    fn own(&self, interface: &Interface) -> impl Iterator<Item = IpNet> {
-        interface.foreign.iter().copied().filter(|own| self.cidr.contains(&own.addr()))
+    /// The node's own addresses on an interface, without link-local ones, which say nothing about where it is.
+    fn addresses(&self, interface: &str) -> impl Iterator<Item = IpNet> {
+        let all = self.interfaces.get(interface).into_iter().flat_map(|found| &found.foreign);
+        all.copied().filter(|own| {
+            let is_link_local = match own.addr() {
+                IpAddr::V4(own) => own.is_link_local(),
+                IpAddr::V6(own) => own.is_unicast_link_local(),
+            };
+            !is_link_local || self.cidr.contains(&own.addr())
+        })
     }
 
-    /// The most likely reason why the router does not answer.
-    fn silence(&self, interfaces: &BTreeMap<String, Interface>) -> Finding {
+    /// Those of them that are in the network.
+    fn own(&self, interface: &str) -> impl Iterator<Item = IpNet> {
+        self.addresses(interface).filter(|own| self.cidr.contains(&own.addr()))
+    }
+
+    fn other_interface(&self) -> Option<(&str, IpNet)> {
+        let names = self.interfaces.keys().map(String::as_str);
+        let mut others = names.filter(|other| ![self.name, IPVS_INTERFACE].contains(other));
+        others.find_map(|other| Some((other, self.own(other).next()?)))
+    }
+
+    fn other_network(&self) -> Option<IpNet> {
+        self.addresses(self.name).find(|own| own.addr().is_ipv4() == self.gateway.is_ipv4())
+    }
+
+    /// The most likely reason why the router does not answer. One that has answered before is on this link.
+    pub(crate) fn silence(&self, router: RouterState) -> Finding {
         let Self { network, cidr, name, gateway, .. } = self;
         let silent = format!("the gateway {gateway} of VipNetwork {network} does not answer on {name}");
-        if self.own(self.interface).next().is_some() {
+        if self.own(name).next().is_some() || router.mac().is_some() {
             return match self.routed {
                 true => finding("GatewayUnreachable", format!("{silent}: clients beyond it get no replies")),
                 false => finding("GatewaySilent", format!("{silent}; clients in {cidr} do not need it")),
             };
         }
-        let mut others = interfaces.iter().filter(|(other, _)| *other != IPVS_INTERFACE);
-        if let Some((other, own)) = others.find_map(|(other, found)| Some((other, self.own(found).next()?))) {
+        if let Some((other, own)) = self.other_interface() {
             return finding("WrongInterface", format!("{silent}, and the node has {own} on {other}"));
         }
-        let comparable = |own: &&IpNet| match own {
-            IpNet::V4(_) => gateway.is_ipv4(),
-            IpNet::V6(own) => gateway.is_ipv6() && !own.addr().is_unicast_link_local(),
-        };
-        match self.interface.foreign.iter().find(comparable) {
+        match self.other_network() {
             Some(own) => {
                 finding("WrongNetwork", format!("{silent}, whose network is {}, not {cidr}", own.trunc()))
             }
@@ -127,8 +177,10 @@ mod tests {
 
     use super::*;
 
+    const ANSWERS: RouterState = RouterState::Answers([4; 6]);
+
     /// The reasons for a VipNetwork 203.0.113.0/24 on eth1, when eth0 and eth1 have these addresses.
-    fn reasons(addresses: [&str; 2], sources: &[&str], silent: bool, forwards: bool) -> Vec<String> {
+    fn reasons(addresses: [&str; 2], sources: &[&str], router: RouterState, forwards: bool) -> Vec<String> {
         let interface = |text: &str| Interface {
             up: true,
             carrier: true,
@@ -141,9 +193,9 @@ mod tests {
         let spec = json!({"interface": "eth1", "gatewayIP": "203.0.113.254", "networkCIDR": "203.0.113.0/24",
             "sourceCIDRs": sources});
         let spec = serde_json::from_value(spec).unwrap();
-        let attachment = Attachment::new("lan", &spec, "eth1", &interfaces).unwrap();
-        let silent = attachment.router().filter(|_| silent).into_iter().collect();
-        let found = attachment.findings(&interfaces, &silent, |_, _| forwards);
+        let attachment = Attachment::new("lan", &spec, "eth1", &interfaces, true).unwrap();
+        let routers = attachment.router().map(|probed| (probed, router)).into_iter().collect();
+        let found = attachment.report(&routers, |_, _| forwards).findings;
         found.into_iter().map(|finding| finding.reason).collect()
     }
 
@@ -156,12 +208,14 @@ mod tests {
             (["203.0.113.1/24", "192.0.2.1/24"], everyone, "WrongInterface"),
             (["192.0.2.1/24", "198.51.100.1/24"], everyone, "WrongNetwork"),
             (["192.0.2.1/24", "fe80::1/64"], &[], "GatewayUnreachable"),
+            (["192.0.2.1/24", "169.254.7.7/16"], &[], "GatewayUnreachable"),
         ] {
-            assert_eq!(reasons(addresses, sources, true, true), [reason], "{addresses:?}");
-            assert_eq!(reasons(addresses, sources, false, true), [""; 0], "{addresses:?}");
+            assert_eq!(reasons(addresses, &[], RouterState::Lost([4; 6]), true), ["GatewaySilent"]);
+            assert_eq!(reasons(addresses, sources, RouterState::Silent, true), [reason], "{addresses:?}");
+            assert_eq!(reasons(addresses, sources, ANSWERS, true), [""; 0], "{addresses:?}");
         }
         assert_eq!(
-            reasons(["", "203.0.113.254/24"], everyone, true, true),
+            reasons(["", "203.0.113.254/24"], everyone, RouterState::Silent, true),
             [""; 0],
             "the node is the router"
         );
@@ -169,8 +223,8 @@ mod tests {
 
     #[test]
     fn a_network_wider_than_the_link_and_a_node_that_does_not_forward_are_found() {
-        assert_eq!(reasons(["", "203.0.113.130/25"], &[], false, true), ["NetworkTooWide"]);
-        assert_eq!(reasons(["", "203.0.113.130/32"], &[], false, true), [""; 0]);
-        assert_eq!(reasons(["", "203.0.113.130/23"], &[], false, false), ["ForwardingOff"]);
+        assert_eq!(reasons(["", "203.0.113.130/25"], &[], ANSWERS, true), ["NetworkTooWide"]);
+        assert_eq!(reasons(["", "203.0.113.130/32"], &[], ANSWERS, true), [""; 0]);
+        assert_eq!(reasons(["", "203.0.113.130/23"], &[], ANSWERS, false), ["ForwardingOff"]);
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::Ipv4Net;
+use litek8s_crds::attachment::{self, AttachmentReports};
 use litek8s_crds::{Finding, VipNetworkSpec, names};
 use litek8s_kernel::Master;
 use litek8s_plan::{ForeignRule, IPVS_INTERFACE, Interface};
@@ -29,8 +30,8 @@ pub(crate) struct Node<'a> {
     pub(crate) interfaces: &'a BTreeMap<String, Interface>,
     /// The masters of the networks' interfaces, by interface.
     pub(crate) masters: &'a BTreeMap<String, Master>,
-    /// What does not fit between the networks and their interfaces.
-    pub(crate) attachments: &'a [Finding],
+    /// What it observes on the networks' interfaces.
+    pub(crate) attachments: &'a AttachmentReports,
     /// The advertised VipNetworks that have no BGP session.
     pub(crate) without_bgp: &'a BTreeMap<&'a str, &'a Finding>,
     /// Rules of other programs that match on bits of our mark.
@@ -48,10 +49,12 @@ pub(crate) fn says(node: &Node<'_>) -> Says {
         .take(MOST)
         .collect();
     let findings: BTreeSet<Finding> = findings(node).into_iter().take(MOST).collect();
+    let attachments = BTreeMap::from_iter(node.attachments.iter().take(MOST));
     let text = |value: serde_json::Result<String>| value.unwrap_or_default();
     Says::from([
         (names::ANNOTATION_NETWORKS, text(serde_json::to_string(&networks))),
         (names::ANNOTATION_FINDINGS, text(serde_json::to_string(&findings))),
+        (attachment::ANNOTATION, text(serde_json::to_string(&attachments))),
     ])
 }
 
@@ -105,7 +108,7 @@ pub(crate) fn unusable(name: &str, interface: &Interface, master: Option<&Master
 }
 
 fn findings(node: &Node<'_>) -> Vec<Finding> {
-    let mut found = node.attachments.to_vec();
+    let mut found = Vec::from_iter(node.attachments.values().flat_map(|report| report.findings.clone()));
     for (name, master) in node.masters.iter().filter(|(_, master)| master.kind == VRF) {
         found.push(finding(
             "InterfaceInVrf",
@@ -195,7 +198,7 @@ mod tests {
             routed: &routed,
             interfaces,
             masters: &BTreeMap::new(),
-            attachments: &[],
+            attachments: &BTreeMap::new(),
             without_bgp: &BTreeMap::new(),
             rules,
             undone,
@@ -270,7 +273,7 @@ mod tests {
                 routed: &routed,
                 interfaces: &BTreeMap::from([("eth1".to_owned(), interface)]),
                 masters: &BTreeMap::new(),
-                attachments: &[],
+                attachments: &BTreeMap::new(),
                 without_bgp: &BTreeMap::new(),
                 rules: &[],
                 undone: false,

@@ -48,7 +48,7 @@ use crate::vip::index::{Index, Seen};
 use crate::vip::ledger::Ledger;
 use crate::vip::metrics::AgentMetrics;
 use crate::vip::rounds;
-use crate::vip::routers::Routers;
+use crate::vip::routers::{RouterStates, Routers};
 use crate::vip::session::StatusPatch;
 use crate::vip::state::{Saved, State};
 use crate::vip::vips;
@@ -123,8 +123,8 @@ pub(crate) enum Event {
     Reachability(Reachability),
     /// The node's own addresses have changed.
     OwnAddresses(Vec<IpAddr>),
-    /// The routers of VipNetworks that do not answer.
-    SilentRouters(Routers),
+    /// Which routers of VipNetworks answer.
+    Routers(RouterStates),
     /// The status patch of this VIP failed.
     Unpatched(String),
 }
@@ -441,7 +441,7 @@ impl Owner {
             }
             Event::Reachability(view) => self.receive_reachability(view),
             Event::OwnAddresses(own) => self.index.set_own(own),
-            Event::SilentRouters(silent) => self.memory.survey.silent = silent,
+            Event::Routers(states) => self.memory.survey.routers = states,
             Event::Unpatched(vip) => {
                 self.memory.sent.remove(&vip);
                 let now = Instant::now();

@@ -29,7 +29,7 @@ pub(super) fn cure(reason: &str) -> &'static str {
         "KernelRefused" => "`litek8s vip diff NODE` on the node shows the change that is refused",
         "NamespaceNotAllowed" => "label the namespace, or choose an address of another VipNetwork",
         "NetworkDisabled" => "see the finding about that VipNetwork",
-        "NetworkTooWide" | "WrongNetwork" => {
+        "NetworkTooWide" => {
             "set networkCIDR and gatewayIP to those of the link, or name the interface that leads to the network"
         }
         "NoAddresses" => "list its VIPs in spec.externalIPs",
@@ -37,7 +37,8 @@ pub(super) fn cure(reason: &str) -> &'static str {
         "NoCarrier" => "check the cable and the switch port",
         "NoNetwork" => "correct the address, or create a VipNetwork whose networkCIDR contains it",
         "NoNodeForNetwork" => {
-            "run an endpoint on a node of that VipNetwork, or correct its nodeSelector or interface"
+            "run an endpoint on a node of that VipNetwork, or use externalTrafficPolicy: Cluster; if the network has \
+             no node, correct its nodeSelector or interface"
         }
         "NoPod" => "run a pod that has the labels of podSelector and netwrangler.dev/gateway=enabled",
         "NoReadyEndpoint" => {
@@ -57,6 +58,10 @@ pub(super) fn cure(reason: &str) -> &'static str {
         "TableRange" => "lower routeTable",
         "TooManyAddresses" => "spread the addresses over several Services",
         "Undone" => "set both to no in networkd.conf, and let a firewall flush only its own tables",
+        "WrongNetwork" => {
+            "if the node is in another site, join one that is on the network, or leave this one out by nodeSelector; \
+             otherwise check the router, and the VipNetwork's networkCIDR, gatewayIP and interface"
+        }
         _ => "",
     }
 }

@@ -9,6 +9,7 @@ use crate::inspect::finding::{Area, Finding, Severity};
 use crate::inspect::objects::title;
 use crate::inspect::snapshot::vips::VipSnapshot;
 use crate::mesh::gather;
+use crate::runtime::few;
 use crate::vip::named_pod_networks;
 
 /// The bits of the packet mark that kube-proxy uses by default.
@@ -101,6 +102,14 @@ fn network(name: &str, spec: &VipNetworkSpec, snapshot: &VipSnapshot) -> Vec<Fin
     for own in spec.node_interfaces.iter().filter(|own| nodes.iter().all(|node| node.name != own.node_name)) {
         let message = format!("nodeInterfaces names {}, but there is no such Node", own.node_name);
         found.push(warning(&object, "UnknownNode", message).with_cure("correct or remove the entry"));
+    }
+    if let Some(membership) = snapshot.details().memberships.get(name).filter(|one| one.by_router.len() > 1) {
+        let examples =
+            Vec::from_iter(membership.by_router.values().filter_map(|nodes| nodes.first().cloned()));
+        let message =
+            format!("different routers answer for {} on these nodes: {}", spec.gateway_ip, few(&examples));
+        let cure = "if they are in different sites, a VIP may go to either: choose one site by nodeSelector";
+        found.push(warning(&object, "SeveralLinks", message).with_cure(cure));
     }
     let Some(own) = cidr::network(&spec.network_cidr) else { return found };
     let overlapping = gather::facts(&snapshot.objects.nodes).into_iter().find_map(|node| {

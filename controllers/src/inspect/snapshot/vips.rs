@@ -21,6 +21,7 @@ pub(crate) struct VipSnapshot<'a> {
     pub(crate) cluster: &'a Snapshot,
     pub(crate) facts: Facts,
     pub(crate) objects: Objects,
+    details: Details,
 }
 
 impl<'a> VipSnapshot<'a> {
@@ -43,7 +44,14 @@ impl<'a> VipSnapshot<'a> {
             pods: None,
             leases: agents(snapshot),
         };
-        Ok(Self { cluster: snapshot, facts: facts(&objects, &manager(&objects), snapshot.now), objects })
+        let api_vips = snapshot.api_vips().filter_map(|vip| crate::cidr::address(&vip.address)).collect();
+        let details = Details { api_vips, ..Details::of(&objects, snapshot.now) };
+        Ok(Self {
+            cluster: snapshot,
+            facts: facts(&objects, &manager(&objects), snapshot.now),
+            objects,
+            details,
+        })
     }
 
     /// Why nodes cannot serve a VipNetwork.
@@ -71,16 +79,13 @@ impl<'a> VipSnapshot<'a> {
         endpoints.find_map(|endpoint| self.cluster.states.failed(endpoint.node_name.as_deref()?))
     }
 
-    pub(crate) fn details(&self) -> Details {
-        let mut details = Details::of(&self.objects, self.facts.now);
-        details.api_vips =
-            self.cluster.api_vips().filter_map(|vip| crate::cidr::address(&vip.address)).collect();
-        details
+    pub(crate) fn details(&self) -> &Details {
+        &self.details
     }
 
     /// What a controller that started now would decide.
     pub(crate) fn decide(&self) -> Decision {
-        decide_with(&self.facts, &self.details(), &Memory::recall(&self.facts))
+        decide_with(&self.facts, &self.details, &Memory::recall(&self.facts))
     }
 }
 

@@ -4,6 +4,7 @@
 use super::{Allocator, place_again};
 use crate::vip::board::{Table, Why};
 use crate::vip::config::Rules;
+use crate::vip::membership::Exclusion;
 use crate::vip::memory::SeatKey;
 use crate::vip::networks::Network;
 use crate::vip::rebalance::Movable;
@@ -147,7 +148,9 @@ impl<'a> Allocator<'a> {
         }
         let reasons = table.endpoints.nodes.keys().filter_map(|node| {
             let fact = self.nodes.get(node.as_str())?;
-            let why = fact.unserved.get(&network.fact.name).or(fact.mute.as_ref())?;
+            let excluded = self.details.exclusion(&network.fact.name, node).map(Exclusion::describe);
+            let unserved = fact.unserved.get(&network.fact.name).map(String::as_str);
+            let why = unserved.or(fact.mute.as_deref()).or(excluded)?;
             Some(format!("{node}: {why}"))
         });
         Refusal::NoNodeForNetwork { network: network.fact.name.clone(), reasons: reasons.collect() }

@@ -106,6 +106,14 @@ impl<'a> Allocator<'a> {
             && (failover.outages.contains_key(node) || may_answer(table, node))
     }
 
+    /// Whether a ready endpoint is on a node that does not answer. The cluster removes it when it gives the node up.
+    fn has_silent_endpoint(&self, table: &Table<'a>) -> bool {
+        let endpoints = table.members.iter().flat_map(|member| &member.endpoints);
+        let mut nodes =
+            endpoints.filter(|one| one.ready && !one.terminating).filter_map(|one| one.node.as_deref());
+        nodes.any(|node| self.details.failover.is_dead(node))
+    }
+
     pub(super) fn keep(&mut self, table: &mut Table<'a>) {
         let mut kept: Vec<(usize, Before, Why)> = Vec::new();
         for position in 0..table.seats.len() {
@@ -165,12 +173,26 @@ impl<'a> Allocator<'a> {
         {
             return Ok(Why::CutOff(grace));
         }
+        let deadline = self.failover_deadline(network, node);
+        // The other advertisers of an anycast VIP have its connections already, so waiting would save none.
+        if let Some(until) = deadline.filter(|until| self.now < *until)
+            && claim.object.is_some_and(|object| self.details.failover.was_ready(object))
+            && !network.is_anycast(table.fact.egress)
+        {
+            // When it is back, its pods may count as not ready for a moment longer.
+            self.next.cut_off.insert(key.clone(), Grace::Open);
+            self.wake_at(until);
+            return Ok(Why::AwaitsHolder(until));
+        }
+        if deadline.is_some() {
+            self.next.cut_off.remove(key);
+        }
         if let Some(cause) = self.unfit(network, node) {
             // The node may recover, and no other node could take the address meanwhile, so it stays.
             let passing = self.nodes.get(node).is_some_and(|fact| {
                 fact.silent || (fact.unfit.is_none() && fact.unserved.contains_key(&network.fact.name))
             });
-            return if passing && !self.can_move(table, network, key) {
+            return if (passing || deadline.is_some()) && !self.can_move(table, network, key) {
                 Ok(Why::Stuck(cause))
             } else {
                 Err(cause)
@@ -233,6 +255,9 @@ impl<'a> Allocator<'a> {
         }
         if self.can_move(table, network, key) {
             return Err(format!("Node {node} has no ready endpoint"));
+        }
+        if table.is_proxied && self.has_silent_endpoint(table) {
+            return Ok(Why::AwaitsEndpoint);
         }
         self.next.bare.insert(key.clone(), since);
         let until = later(since, SignedDuration::from_secs(rules.withdraw_delay));

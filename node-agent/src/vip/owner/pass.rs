@@ -322,7 +322,7 @@ impl Owner {
             routed: &self.index.routed(),
             interfaces: &observed.interfaces,
             masters: &self.memory.survey.masters,
-            attachments: &self.memory.survey.findings,
+            attachments: &self.memory.survey.attachments,
             without_bgp: &self.bgp.sessions.lost(),
             rules: &self.memory.conflicts,
             undone: self.memory.undone >= UNDONE,

@@ -33,7 +33,7 @@ impl Owner {
         for (vip, address) in self.index.addresses() {
             let announced = self.memory.announced.contains_key(vip);
             let mut standing = Standing::of(vip, plan, unusable.get(vip), announced);
-            let unreachable = self.memory.survey.unusable.get(&address.spec.interface);
+            let unreachable = self.memory.survey.why_unreachable(&address.spec);
             standing.unreachable = unreachable.map(|why| (why.reason.clone(), why.message.clone()));
             match self.bgp.sessions.coverage(&address.spec.network) {
                 Some(Coverage::Connecting) => continue,

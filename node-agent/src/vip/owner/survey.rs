@@ -4,26 +4,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use litek8s_crds::Finding;
+use litek8s_crds::attachment::AttachmentReports;
+use litek8s_crds::{Finding, VipAddressSpec};
 use litek8s_kernel::Master;
 use litek8s_plan::Observed;
 
 use super::Owner;
 use crate::vip::attachment::Attachment;
 use crate::vip::fitness;
-use crate::vip::routers::Routers;
+use crate::vip::routers::{RouterStates, Routers};
 
 /// What was last observed.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
-    /// The routers that do not answer.
-    pub(super) silent: Routers,
+    pub(super) routers: RouterStates,
     /// The master of each interface that has one.
     pub(super) masters: BTreeMap<String, Master>,
     /// The interfaces on which no VIP can answer, each with the reason.
     pub(super) unusable: BTreeMap<String, Finding>,
-    /// What does not fit between the VipNetworks and their interfaces.
-    pub(super) findings: Vec<Finding>,
+    pub(super) attachments: AttachmentReports,
+    /// The VipNetworks to which their interfaces do not lead, each with the evidence.
+    off_link: BTreeMap<String, Finding>,
+}
+
+impl Survey {
+    /// Why no client can reach a VIP on this node, if that is known.
+    pub(super) fn why_unreachable(&self, vip: &VipAddressSpec) -> Option<&Finding> {
+        self.unusable.get(&vip.interface).or_else(|| self.off_link.get(&vip.network))
+    }
 }
 
 impl Owner {
@@ -40,15 +48,23 @@ impl Owner {
             survey.unusable.extend(unusable.map(|why| (name.to_owned(), why)));
             survey.masters.extend(master.map(|master| (name.to_owned(), master)));
         }
-        let usable = names.iter().filter(|(_, name)| !survey.unusable.contains_key(**name));
-        let attachments: Vec<Attachment<'_>> = usable
-            .filter_map(|(network, name)| {
-                Attachment::new(network, self.index.spec(network)?, name, interfaces)
-            })
-            .collect();
-        self.routers.send_replace(attachments.iter().filter_map(Attachment::router).collect());
-        let findings = attachments.iter().flat_map(|one| one.findings(interfaces, &survey.silent, forwards));
-        survey.findings = findings.collect();
+        survey.attachments.clear();
+        survey.off_link.clear();
+        let mut routers = Routers::new();
+        for (&network, &name) in &names {
+            let is_usable = !survey.unusable.contains_key(name);
+            let Some(spec) = self.index.spec(network) else { continue };
+            let Some(attachment) = Attachment::new(network, spec, name, interfaces, is_usable) else {
+                continue;
+            };
+            routers.extend(attachment.router());
+            let report = attachment.report(&survey.routers, forwards);
+            if report.is_off_link() {
+                survey.off_link.insert(network.to_owned(), attachment.silence(report.router));
+            }
+            survey.attachments.insert(network.to_owned(), report);
+        }
+        self.routers.send_replace(routers);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::vip::details::ServiceDetails;
+use crate::vip::membership::Exclusion;
 
 /// A controller and its cluster. The nodes `a` to `c` are on the VipNetwork, and `d` is in another site.
 struct World {
@@ -33,6 +34,9 @@ impl World {
             for address in &mut self.facts.addresses {
                 address.ready &= !statuses.outages.contains_key(&address.uid);
             }
+            // The fixture gives a VIP that returns to a node the UID that it had there.
+            let addresses = &self.facts.addresses;
+            self.details.failover.recorded.retain(|uid, _| addresses.iter().any(|one| one.uid == *uid));
             self.details.failover.recorded.extend(statuses.outages);
             self.details.failover.successors.extend(statuses.successors);
         }
@@ -47,6 +51,8 @@ impl World {
         for node in self.facts.nodes.iter_mut().filter(|node| nodes.contains(&node.name.as_str())) {
             node.silent = outage == Outage::Dead;
             node.dead = node.silent.then(|| "does not answer".into());
+            let heartbeat = self.details.failover.heartbeats.entry(node.name.clone()).or_default();
+            (heartbeat.heard, heartbeat.is_dead) = (self.facts.now, node.silent);
             node.unfit.clone_from(&node.dead);
             node.mute = (!node.silent).then(|| "its agent is silent".into());
             self.details.failover.outages.insert(node.name.clone(), outage);
@@ -57,12 +63,28 @@ impl World {
     fn reconnect(&mut self, name: &str) {
         *self.facts.nodes.iter_mut().find(|node| node.name == name).unwrap() =
             crate::vip::fixture::node(name);
+        let heartbeat = self.details.failover.heartbeats.entry(name.into()).or_default();
+        (heartbeat.heard, heartbeat.is_dead) = (self.facts.now, false);
         self.details.failover.outages.remove(name);
         self.details.failover.overdue.remove(name);
         for address in self.facts.addresses.iter_mut().filter(|address| address.spec.node == name) {
             address.ready = true;
             self.details.failover.recorded.remove(&address.uid);
         }
+    }
+
+    /// Returns the state at the end of the silence.
+    fn blip(&mut self, node: &str, seconds: i64) -> String {
+        self.fail(&[node], Outage::Dead);
+        self.after(0);
+        let state = self.after(seconds);
+        self.reconnect(node);
+        self.after(0);
+        state
+    }
+
+    fn exclude(&mut self, node: &str, exclusion: Exclusion) {
+        self.details.memberships.entry("public".into()).or_default().excluded.insert(node.into(), exclusion);
     }
 
     fn take_over(&mut self, node: &str) {
@@ -164,7 +186,7 @@ fn only_a_successor_takes_a_vip_from_a_live_node() {
 fn with_the_policy_cluster_a_node_without_an_endpoint_is_the_last_resort() {
     assert_eq!(World::new("Local", &[10], &[("d", 1)]).after(0), " NotPlaced");
     let mut world = World::new("Cluster", &[10, 11], &[("d", 1)]);
-    world.details.not_forwarding.insert("public".into(), ["a".to_owned()].into());
+    world.details.memberships.entry("public".into()).or_default().not_forwarding.insert("a".into());
     for seconds in [0, 600] {
         assert_eq!(world.after(seconds), "b: .10#1; c: .11#2 Ready");
     }
@@ -229,5 +251,70 @@ fn a_node_of_another_rack_advertises_with_the_holder_but_cannot_succeed_it() {
         assert_eq!(lost(&world), 0, "a live node withdraws its route");
         world.fail(&[expected], Outage::Dead);
         assert_eq!(lost(&world), usize::from(from == "ReadyNodes"));
+    }
+}
+
+#[test]
+fn a_node_on_another_network_is_neither_holder_nor_successor() {
+    let mut world = World::new("Cluster", &[10], &[("a", 1)]);
+    world.after(0);
+    world.exclude("a", Exclusion::Unconfirmed);
+    assert_eq!(world.after(1), "a: .10#1 Ready", "a doubt moves nothing");
+    for exclusion in [Exclusion::OtherNetwork, Exclusion::Unconfirmed, Exclusion::OffLink] {
+        world.exclude("a", exclusion);
+        assert_eq!(world.after(600), "b: .10#1 Ready");
+        assert_eq!(world.successors(), ["c"]);
+    }
+    world.fail(&["b", "c"], Outage::Dead);
+    assert_eq!(world.after(600), "b: .10#1 NodeDead");
+
+    let mut world = World::new("Local", &[10], &[("a", 1)]);
+    world.after(0);
+    world.exclude("a", Exclusion::OtherNetwork);
+    assert_eq!(world.after(1), " NotPlaced");
+}
+
+#[test]
+fn a_return_within_the_networks_timeout_cancels_the_move() {
+    let mut world = World::new("Cluster", &[10], &[("a", 1), ("b", 1)]);
+    world.details.failover.timeouts.insert("public".into(), SignedDuration::from_secs(10));
+    world.after(0);
+    assert_eq!(world.blip("a", 11), "a: .10#1 NodeDead");
+    assert_eq!(world.after(60), "a: .10#1 Ready");
+    assert_eq!(world.blip("a", 12), "b: .10#1 Ready");
+
+    // Only its link to the VipNetwork fails, so it goes on renewing its Lease.
+    world.details.failover.heartbeats.entry("b".into()).or_default().is_absent = true;
+    assert_eq!(world.blip("b", 1), "b: .10#1 NodeDead");
+    assert_eq!(world.after(11), "a: .10#1 Ready");
+}
+
+#[test]
+fn a_blip_each_minute_stops_moving_the_vip_and_a_death_still_does() {
+    let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1)]);
+    let mut moves = 0;
+    for _ in 0..60 {
+        let holder = world.after(57)[..1].to_owned();
+        moves += usize::from(!world.blip(&holder, 3).starts_with(&holder));
+    }
+    assert_eq!(moves, 4, "two for each node");
+    assert_eq!(world.blip("a", 10), "b: .10#1 Ready");
+    assert_eq!(world.blip("b", 1), "a: .10#1 Ready", "its false alarms were long ago");
+    world.details.failover.heartbeats.get_mut("a").unwrap().started = Some(world.facts.now);
+    assert_eq!(world.blip("a", 1), "b: .10#1 Ready", "it has restarted since");
+}
+
+#[test]
+fn a_vip_stays_while_the_node_of_its_only_pod_may_return() {
+    for (node, reason) in [("a", "NodeDead"), ("d", "Ready")] {
+        let mut world = World::new("Cluster", &[10], &[(node, 1)]);
+        world.exclude("d", Exclusion::OtherNetwork);
+        world.facts.config.as_mut().unwrap().spec.withdraw_delay_seconds = 0;
+        world.after(0);
+        assert_eq!(world.blip(node, 35), format!("a: .10#1 {reason}"));
+        assert_eq!(world.after(1), "a: .10#1 Ready");
+        world.fail(&["d"], Outage::Dead);
+        world.endpoints(&[]);
+        assert_eq!(world.after(1), " NotPlaced");
     }
 }
