@@ -40,13 +40,13 @@ test-long: ## Those of `test`, then more seeds, more servers and the clusters in
 	@cargo test --quiet --locked --workspace --doc
 	@python3 compat/test_readme.py
 	@scripts/upstream.sh chart --long
-	@$(MAKE) --no-print-directory test-tutorial sim sim-mesh nemesis upgrade soak test-vm test-install test-hosts STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
+	@$(MAKE) --no-print-directory test-tutorial LONG=1 sim sim-mesh nemesis upgrade soak test-vm test-install test-hosts STEPS=$(or $(STEPS),600) WRITES=$(or $(WRITES),1000000)
 
 .PHONY: test-tutorial
-test-tutorial: ## Run the commands of docs/tutorial.md, with Traefik and pebble
+test-tutorial: ## Run docs/tutorial.md and the README's objects on a VM and a home; LONG=1 adds pauses and bad lines
 	@scripts/tools.sh tutorial
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
-	@python3 compat/test_tutorial.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}"
+	@python3 compat/test_tutorial.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}" $(if $(LONG),--long)
 
 .PHONY: build
 build: ## Compile the binary and every test

@@ -1,7 +1,8 @@
-"""Runs the blocks of README.md, as root: those of `sh` as they stand there, and that of `bash` with a reader's values.
+"""Runs the blocks of README.md as they stand there, as root.
 
 `make test-install` runs those that install, from docs/how-to/install-cluster.md. Here they only have to be the same.
-The scenario `readme` of upstream/chart.py runs the `bash` block with its `helm install`.
+The scenario `readme` of upstream/chart.py runs the `bash` block with its `helm install`, and test_tutorial.py
+runs it for its VIPs. Here it is run for its relay.
 """
 
 import os
@@ -12,16 +13,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from harness.cluster import DevCluster
-from harness.manual import code_blocks, expect_no_finding, run_readme
-from harness.objects import busybox, manifest
+from harness.manual import code_blocks, expect_no_finding
 from harness.programs import ROOT, prepare_process
-from harness.traffic import await_answer, expect_closed
-from harness.waiting import wait_for
-
-# A cloud VM, and two homes whose routers allow no direct path between them.
-TOPOLOGY = "{nodes: 1, homes: [{nodes: 1, nat: fully-random}, {nodes: 1, nat: fully-random}]}"
-VALUES = {"helm install": "# helm install", "cloud-vm": "node-1", "192.168.1.": "10.99.0."}
-OFFICE = "172.30.0.1"
+from vm_and_home.readme import relay_between_two_homes
 
 
 def commands(page):
@@ -37,29 +31,6 @@ def run(line, prefix=""):
     print(done.stdout, flush=True)
     assert done.returncode == 0, f"`{line}` ended with {done.returncode}"
     return done.stdout
-
-
-def web_server(cluster, name, node, labels, before=""):
-    script = f"{before}\nhostname >/tmp/index.html; exec httpd -f -h /tmp"
-    spec = busybox(["sh", "-ec", script], securityContext={"capabilities": {"add": ["NET_ADMIN"]}})
-    cluster.create(manifest("v1/Pod", name, spec | {"nodeName": node}, labels={"app": name, **labels}))
-    cluster.kubectl("wait", "--for=condition=Ready", "--timeout=4m", f"pod/{name}")
-    return cluster.find_pod(name)
-
-
-def networking(cluster):
-    _, web = web_server(cluster, "web", "node-2", {})
-    gateway = {"netwrangler.dev/gateway": "enabled"}
-    vpn, _ = web_server(cluster, "vpn", "node-3", gateway, before=f"ip address add {OFFICE}/32 dev lo")
-    cluster.kubectl("expose", "pod/web", "--type=LoadBalancer", "--port=80")
-    expect_closed(web, vpn)
-
-    run_readme(cluster, VALUES)
-    await_answer(cluster.add_laptop(), "10.99.0.50", "web")
-    await_answer(web, vpn, "vpn")
-    await_answer(web, OFFICE, "vpn")
-    tree = f"{cluster.binary} tree --kubeconfig={cluster.kubeconfig}"
-    wait_for("the VM to be shown as the relay", lambda: "via node-1" in run(tree), interval=2)
 
 
 def main():
@@ -82,7 +53,7 @@ def main():
         run("litek8s dev down", export)
     with ExitStack() as cleanup:
         binary = Path(run("command -v litek8s", export).strip())
-        networking(DevCluster(binary, cleanup, "readme").up(TOPOLOGY))
+        relay_between_two_homes(DevCluster(binary, cleanup, "readme"))
 
 
 main()

@@ -1,4 +1,6 @@
-"""Runs the commands and manifests of docs/tutorial.md, as root: test_tutorial.py BINARY.
+"""Runs docs/tutorial.md and the README's objects on one cluster, as root: test_tutorial.py BINARY [--long].
+
+`--long` adds the faults of vm_and_home/bad_days.py, and a reboot of the VM.
 
 What stands in for the reader's world:
 
@@ -6,9 +8,12 @@ What stands in for the reader's world:
   commands from docs/how-to/install-cluster.md; here they only have to be the same.
 - Images of Debian's BusyBox and Redis and of conda-forge's Traefik, under the names of Docker Hub's.
 - pebble, for Let's Encrypt. It fetches the HTTP challenge from the VM, and curl trusts only pebble's root.
-- The names and addresses of `VALUES`, and curl's `resolve` for the DNS record.
+- curl's `resolve`, for the DNS record.
+
+The machines have the pages' names and addresses. Only the texts in `VALUES` are replaced.
 """
 
+import argparse
 import contextlib
 import json
 import os
@@ -19,17 +24,16 @@ from pathlib import Path
 from harness.cluster import DevCluster
 from harness.hosts import inside, leave_network
 from harness.image import image
-from harness.manual import code_blocks, expect_no_finding, with_values
+from harness.manual import code_blocks, expect_no_finding, run_readme, with_values
 from harness.programs import BUSYBOX, ROOT, TOOLS, TRAEFIK, prepare_process, run
 from harness.servers import Servers
 from harness.waiting import eventually, wait_for
+from vm_and_home import bad_days, readme
+from vm_and_home.readme import HOME_NETWORK, HOME_NODES, MEMBERS, VM
 
-NAME, VM, AUTHORITY = "counter.example.org", "192.0.2.250", "198.51.100.1"
+NAME, AUTHORITY = "counter.example.org", "198.51.100.1"
 VALUES = {
-    "cloud-vm": "server",
-    "home-a": "node-1",
-    "home-b": "node-2",
-    "192.168.1.": "10.99.0.",
+    "helm install": "# helm install",  # the README says: only on other clusters
     "acme-v02.api.letsencrypt.org/directory": f"{AUTHORITY}:14000/dir",
     "/etc/litek8s/kubeconfig.yaml": "admin.conf",
 }
@@ -115,25 +119,41 @@ class Reader:
         return nodes
 
 
-def test(cluster):
+def test(cluster, is_long):
     reader = Reader(cluster)
-    *setup, unplugged, plugged_in = steps()
+    *setup, at_home, unplugged, plugged_in = steps()
+    requests = [block for block in unplugged if block[0] in CLIENTS]
     for step in setup:
         reader.follow(step)
+    # Each page's objects are applied over the other's. The README's stay, whose VipNetwork has no nodeSelector.
+    run_readme(cluster, VALUES)
+    reader.follow(at_home)
+    run_readme(cluster, VALUES)
+    vips = readme.serve_from_each_machine(cluster)
+    reader.follow(requests)
+    readme.closed_ports_are_reported(cluster)
 
-    [vip] = cluster.kubectl_get("vipaddresses")["items"]
-    holder = vip["spec"]["node"]
-    cluster.set_power(holder, on=False)
-    assert reader.follow(unplugged) == {"node-1", "node-2"} - {holder}
-    # A real machine is away for long enough to lose its pod.
-    cluster.kubectl("wait", f"node/{holder}", "--for=condition=Ready=Unknown", "--timeout=4m")
+    def await_served() -> None:
+        readme.await_served(cluster, vips)
+        reader.follow(requests)
 
-    cluster.set_power(holder, on=True)
+    if is_long:
+        bad_days.endure(cluster, await_served)
+
+    holder = readme.holder(cluster, "traefik-home")
+    cluster.set_power(MEMBERS[holder], on=False)
+    assert reader.follow(unplugged) == HOME_NODES - {holder}
+    if is_long:
+        # A real machine is away for long enough to lose its pod.
+        cluster.kubectl("wait", f"node/{holder}", "--for=condition=Ready=Unknown", "--timeout=4m")
+
+    cluster.set_power(MEMBERS[holder], on=True)
     reader.follow(plugged_in)
-    requests = [block for block in unplugged if block[0] in CLIENTS]
     wait_for(f"{holder} to serve again", lambda: holder in reader.follow(requests), interval=1)
     doctor = "litek8s doctor ingress/counter"
     eventually("no finding", lambda: expect_no_finding(reader.type("the VM", doctor)), 60, interval=2)
+    if not is_long:
+        return
 
     # The last section's claim about the VM's power. Its disk loses what was not synced.
     reader.follow(requests)
@@ -142,14 +162,20 @@ def test(cluster):
 
 
 def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--long", action="store_true")
+    options = parser.parse_args()
     prepare_process()
     leave_network()
     with contextlib.ExitStack() as cleanup:
-        cluster = DevCluster(Path(sys.argv[1]).resolve(), cleanup, "tutorial")
-        cluster.up("{serversAreNodes: true, homes: [{nodes: 2}]}", "--lossy-disks").add_laptop()
+        cluster = DevCluster(options.binary.resolve(), cleanup, "tutorial")
+        names = ",".join(f"{member}={name}" for name, member in MEMBERS.items())
+        flags = ["--lossy-disks", f"--home-network={HOME_NETWORK}", f"--node-name={names}"]
+        cluster.up("{serversAreNodes: true, homes: [{nodes: 2}]}", *flags).add_laptop("192.168.1.200")
         load_images(cluster, trusted=start_authority(cluster, cleanup))
         try:
-            test(cluster)
+            test(cluster, options.long)
         except Exception:
             print((cluster.directory / "pebble.log").read_text(), cluster.kubectl("get", "pods,events", "-owide"))
             print(cluster.kubectl("logs", "--selector=app", "--prefix", "--ignore-errors"))

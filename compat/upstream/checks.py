@@ -149,7 +149,7 @@ def readme(release: Release) -> None:
     values = {"REGISTRY": "localhost", "cloud-vm": "node-1", "10.42.0.0/16": PODS, "10.43.0.0/16": SERVICES}
     run_readme(release.cluster, values | {"192.168.1.1,": "192.0.2.254,", "192.168.1.": "192.0.2."})
     release.await_rollout()
-    release.expose("web", "web")
+    release.expose("web", "web", {"loadBalancerClass": "netwrangler.dev/vip"})
     [vip], [web] = release.await_vips("web"), web_pods(release)
     expect(vip == "192.0.2.50", vip)
     for client in ("server", "outside"):

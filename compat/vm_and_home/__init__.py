@@ -1,0 +1,1 @@
+"""What test_tutorial.py does on the tutorial's cluster, besides following the page."""
