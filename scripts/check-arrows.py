@@ -27,8 +27,9 @@ ARROWS = {
     "attach": {"store", "podspec"},
     "cel": {"machinery", "quantity"},
     "cluster": {"raft", "store", "machinery", "daemon"},
-    "workloads": {"store", "machinery", "podspec", "reconcile"},
+    "workloads": {"store", "machinery", "liveness", "podspec", "reconcile"},
     "scheduler": {"podspec", "reconcile"},
+    "liveness": {"podspec", "reconcile"},
     "podspec": {"quantity"},
     "quantity": set(),
     "reconcile": set(),
@@ -36,10 +37,10 @@ ARROWS = {
     "base2histogram": set(),
     "store": set(),
     "machinery": {"quantity", "reconcile"},
-    "controllers": {"podspec", "policy-compiler", "client", "crds", "daemon", "reconcile"},
+    "controllers": {"liveness", "podspec", "policy-compiler", "client", "crds", "daemon", "reconcile"},
     "policy-compiler": {"crds"},
     "node-agent": {"client", "kubelet", "proxy", "policy", "dns", "nft", "podspec", "plan", "kernel", "tunnel", "crds", "daemon"}
-    | {"bgp", "firewall", "reachability", "reconcile"},
+    | {"bgp", "firewall", "liveness", "reachability", "reconcile"},
     "bgp": set(),
     "reachability": set(),
     "client": {"daemon", "reconcile"},
@@ -74,7 +75,7 @@ for crate in ("litek8s", "cluster", "controllers", "doctor", "migrate", "monitor
     ARROWS[crate].add("cli")
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"attach", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
+PURE |= {"attach", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

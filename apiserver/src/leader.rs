@@ -4,6 +4,7 @@
 
 mod controller;
 mod executor;
+mod stall;
 mod throttle;
 mod work_queue;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
-use litek8s_store::{ObjectKey, Revision, View};
+use litek8s_store::{Command, ObjectKey, Revision, View};
 use litek8s_workloads::{Index, failover};
 use nix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
@@ -15,8 +15,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::controller::{Context, Controller, Outcome, Work, Writes};
+use super::controller::{Context, Controller, Outcome, Work, Writes, propose};
 use super::lifecycle::Uids;
+use super::stall::StallDetector;
 use super::throttle::Throttle;
 use super::work_queue::WorkQueue;
 use crate::api::Api;
@@ -41,8 +42,9 @@ pub(super) async fn run(
 ) {
     let (mut applied, mut contents) = (Coalescing::new(api.replica.applied()), api.aggregation.contents());
     let entries = controllers.into_iter().map(|controller| Entry::new(controller, &api)).collect();
-    let shared = Shared { api, term, index: Index::default(), uids: Uids::default() };
-    let mut executor = Executor { shared, entries, syncs: JoinSet::new(), last: None };
+    let shared = Shared { api: api.clone(), term, index: Index::default(), uids: Uids::default() };
+    let mut executor =
+        Executor { shared, entries, syncs: JoinSet::new(), last: None, stalls: StallDetector::new() };
     // The first list reads every object. On a worker thread it would delay the requests that waited for this leader.
     let listing = tokio::task::spawn_blocking(move || {
         let snapshot = executor.snapshot();
@@ -53,6 +55,7 @@ pub(super) async fn run(
     // The panic hook has logged a failure, and the supervisor starts this task again.
     let Some(Ok(mut executor)) = over.run_until_cancelled(listing).await else { return };
     let (mut finished, mut backends_changed) = (Vec::new(), false);
+    let empty_write = || propose(api.clone(), term, Command::Batch(Vec::new())).map(|it| it == Outcome::Done);
     loop {
         applied.mark_seen();
         finished.extend(std::iter::from_fn(|| executor.syncs.try_join_next()).flatten());
@@ -62,6 +65,9 @@ pub(super) async fn run(
             changed = applied.changed(!executor.syncs.is_empty()) => if changed.is_err() { break },
             Ok(()) = contents.changed() => backends_changed = true,
             Some(joined) = executor.syncs.join_next() => finished.extend(joined),
+            has_written = executor.stalls.probe(empty_write), if executor.shared.index.expects_heartbeats() => {
+                executor.check_stall(has_written, api.clock.now());
+            }
             () = sleep(wait) => {}
         }
     }
@@ -82,6 +88,7 @@ struct Executor {
     syncs: JoinSet<(Key, Outcome)>,
     /// The previous pass.
     last: Option<Cursor>,
+    stalls: StallDetector,
 }
 
 struct Entry {
@@ -154,6 +161,7 @@ impl Executor {
         let earliest = self.next_timer();
         self.shared.index.check_timer(earliest, now);
         let last = self.last.replace(snapshot.cursor());
+        self.check_stall(last.as_ref().is_none_or(|last| last.revision != snapshot.view.revision()), now);
         let last = last.filter(|last| last.ca == snapshot.ca && last.now.duration_since(now) <= CLOCK_JUMP);
         if !last.is_some_and(|last| self.follow(&snapshot, last.revision)) {
             self.relist(&snapshot);
@@ -178,6 +186,14 @@ impl Executor {
             }
         }
         Some(Duration::ZERO)
+    }
+
+    fn check_stall(&mut self, has_written: bool, now: Timestamp) {
+        let index = &mut self.shared.index;
+        // Without probes, a time without writes is no stall.
+        if let Some(stall) = self.stalls.check(has_written).filter(|_| index.expects_heartbeats()) {
+            index.record_stall(stall.try_into().unwrap_or(SignedDuration::MAX), now);
+        }
     }
 
     fn snapshot(&self) -> Snapshot {

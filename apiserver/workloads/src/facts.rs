@@ -1,12 +1,12 @@
 //! The input of a controller's decision.
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_liveness::Evidence;
 use litek8s_machinery::resource::Resource;
 use litek8s_store::{Object, View};
 
 use crate::action::Failure;
 use crate::index::Index;
-use crate::nodes::Evidence;
 
 /// The facts on which a decision is based.
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// What the agents' reports say about a node now; `None` if it does not exist.
     pub(crate) fn evidence(&self, node: &'a str) -> Option<Evidence<'a>> {
-        Evidence::about(self.index.nodes(), node, self.now)
+        self.index.nodes().evidence(node, self.now)
     }
 }
 

@@ -2,6 +2,8 @@
 
 /// The reason of `Ready=False` on a pod that was ready when its node was cut off. The kubelet's next report replaces it.
 pub(crate) const REASON_NODE_CUT_OFF: &str = "NodeCutOff";
+/// The same on a dead node, if the pod gets a stand-in before the grace period is over.
+pub(crate) const REASON_NODE_DEAD: &str = "NodeDead";
 /// For how long kube-apiserver lets a pod tolerate a node that is not ready or unreachable.
 pub const DEFAULT_TOLERATION_SECONDS: u32 = 300;
 

@@ -175,6 +175,16 @@ impl Index {
         }
     }
 
+    /// Whether a node would be judged by missing heartbeats. If so, the caller watches for stalls of its own.
+    pub fn expects_heartbeats(&self) -> bool {
+        self.nodes.any_ready()
+    }
+
+    /// Takes a time up to `now` in which the store accepted no write. It counts against no node.
+    pub fn record_stall(&mut self, stall: SignedDuration, now: Timestamp) {
+        self.nodes.discount(stall, now);
+    }
+
     /// The EndpointSlices of a Service, whoever manages them.
     pub fn endpoint_slices(&self, service: &ObjectKey) -> impl Iterator<Item = &ObjectKey> + use<'_> {
         self.related.to(Relation::SliceOfService, &service.namespace, &service.name)

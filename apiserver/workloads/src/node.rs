@@ -1,12 +1,13 @@
 //! The node lifecycle controller, as in kube-controller-manager: marks a node without heartbeats as `Unknown` and
 //! taints nodes according to their conditions. `NoExecute` taints lead to the eviction of pods. Unlike there, the
-//! reports of its peers can show sooner that a node is dead, and a node that is cut off gets no `NoExecute` taint.
+//! reports of its peers keep new pods off a node sooner, and a node that is cut off gets no `NoExecute` taint.
 
 mod reachability;
 
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_liveness::{RETURN_GRACE, Verdict};
 use litek8s_machinery::object::condition;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::time::after;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use crate::action::{Action, Decision, Event};
 use crate::facts::Facts;
 use crate::kind::Kind;
-use crate::nodes::{Health, NOT_READY, RETURN_GRACE, UNREACHABLE, Verdict};
+use crate::nodes::{Health, NOT_READY, UNREACHABLE};
 use crate::read::{self, list, text};
 
 /// How long a new node may take to report its readiness, before that counts as unknown.
@@ -49,8 +50,9 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
     let ready = condition::find(&value["status"], "Ready").map(|ready| text(&ready["status"]));
     let grace = if ready.is_some() { facts.node_grace } else { STARTUP_GRACE };
     let end = facts.index.nodes().heard(name).unwrap_or(facts.now) + grace;
-    let is_dead = || facts.evidence(name).is_some_and(|evidence| evidence.is_confirmed_dead());
-    if ready != Some("Unknown") && (facts.now >= end || is_dead()) {
+    let is_fenced =
+        facts.index.nodes().get(name).is_some_and(|node| node.out_of_service && node.is_unreachable());
+    if ready != Some("Unknown") && (facts.now >= end || is_fenced) {
         let note = Event::new("NodeNotReady", "Node {} status is now: NodeNotReady");
         return vec![Action::status(Kind::Node, silenced(value, facts.now)).with_event(note)].into();
     }

@@ -2,32 +2,30 @@
 //! `NoExecute` taints, the agents' reports and the health of each zone. Times are taken from this server's clock,
 //! because the nodes' clocks may differ.
 
-mod evidence;
 mod health;
 mod reports;
-mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_liveness::{Evidence, Observer, RENEW_INTERVAL, Verdict};
 use litek8s_machinery::time;
 use litek8s_store::Object;
 
 use crate::placement;
 use crate::read::{self, text};
 use crate::service::ZONE;
-pub(crate) use evidence::{Evidence, REPLACEMENT_DELAY, RETURN_GRACE};
 pub(crate) use health::{Health, NOT_READY, NoExecute, UNREACHABLE};
-use reports::Reporter;
 pub(crate) use reports::node_of_lease;
-pub(crate) use verdict::Verdict;
 
 /// The namespace of the nodes' heartbeat Leases.
 pub(crate) const LEASES: &str = "kube-node-lease";
 /// The interval between two nodes of a zone that are tainted, normally and when most nodes of a large zone have failed.
 const PACE: SignedDuration = SignedDuration::from_secs(10);
 const SLOW_PACE: SignedDuration = SignedDuration::from_secs(100);
+/// The interval of a kubelet's heartbeats.
+const HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// A zone with more nodes than this is a large one.
 const LARGE: usize = 50;
 
@@ -38,7 +36,7 @@ pub(crate) struct NodeChange {
     pub(crate) placement: bool,
     /// Its readiness, its verdict or its taints.
     pub(crate) health: bool,
-    /// Its verdict.
+    /// Its verdict, or its readiness while it has one.
     pub(crate) verdict: bool,
     /// Its zone.
     pub(crate) zone: bool,
@@ -77,6 +75,8 @@ impl Census {
 #[derive(Debug)]
 struct Heard {
     at: Timestamp,
+    /// When its agent was due to renew its own Lease.
+    agent_due: Option<Timestamp>,
     /// `lastHeartbeatTime` of its condition `Ready`.
     beat: String,
     /// `renewTime` of its Lease.
@@ -89,7 +89,7 @@ pub(crate) struct Nodes {
     nodes: BTreeMap<Arc<str>, Health>,
     zones: BTreeMap<Arc<str>, Census>,
     heard: BTreeMap<Arc<str>, Heard>,
-    reporters: BTreeMap<Arc<str>, Reporter>,
+    observer: Observer,
     /// Nodes that do not exist although pods are bound to them, and since when.
     missing: BTreeMap<Arc<str>, Timestamp>,
 }
@@ -103,10 +103,12 @@ impl Nodes {
             Some(heard) if heard.beat == beat => {}
             Some(heard) => (heard.at, heard.beat) = (now, beat),
             None => {
-                self.heard.insert(name.clone(), Heard { at: now, beat, renewed: String::new() });
+                self.heard
+                    .insert(name.clone(), Heard { at: now, agent_due: None, beat, renewed: String::new() });
             }
         }
-        self.reporters.entry(name.clone()).or_insert_with(|| Reporter::new(now));
+        let has_zone = health.placement.label(ZONE).is_some_and(|zone| !zone.is_empty());
+        self.observer.set_node(name, has_zone.then(|| health.zone.clone()), health.verdict, now);
         self.missing.remove(name);
         self.put(name, Some(health))
     }
@@ -114,7 +116,7 @@ impl Nodes {
     /// Removes a deleted Node. `used` tells whether pods are still bound to it.
     pub(crate) fn remove(&mut self, name: &Arc<str>, used: bool, now: Timestamp) -> NodeChange {
         self.heard.remove(name);
-        self.reporters.remove(name);
+        self.observer.remove_node(name);
         if used {
             self.missing.insert(name.clone(), now);
         }
@@ -124,7 +126,9 @@ impl Nodes {
     fn put(&mut self, name: &Arc<str>, health: Option<Health>) -> NodeChange {
         let states = self.states();
         let both = self.nodes.get(name).zip(health.as_ref());
-        let verdict = both.is_none_or(|(old, new)| old.verdict != new.verdict);
+        let verdict = both.is_none_or(|(old, new)| {
+            old.verdict != new.verdict || (new.verdict.is_some() && old.ready != new.ready)
+        });
         let change = NodeChange {
             verdict,
             placement: both.is_none_or(|(old, new)| old.placement != new.placement),
@@ -157,10 +161,8 @@ impl Nodes {
         let value = read::value(lease).unwrap_or_default();
         let renewed = text(&value["spec"]["renewTime"]);
         if heard.renewed != renewed {
-            if let Some(reporter) =
-                self.reporters.get_mut(&lease.key.name).filter(|_| !heard.renewed.is_empty())
-            {
-                reporter.record_kubelet_renewal(now);
+            if !heard.renewed.is_empty() {
+                self.observer.record_kubelet_renewal(&lease.key.name, now);
             }
             (heard.at, heard.renewed) = (now, renewed.to_owned());
         }
@@ -173,14 +175,11 @@ impl Nodes {
         lease: Option<&Object>,
         now: Timestamp,
     ) -> Vec<Arc<str>> {
-        let is_awaited = self.verdict(name).is_some_and(|verdict| verdict != Verdict::Reachable);
-        let Some(reporter) = self.reporters.get_mut(name) else { return Vec::new() };
-        let had_report = reporter.has_reported();
-        let mut concerned = reporter.update(lease, now);
-        if is_awaited || had_report != reporter.has_reported() {
-            concerned.push(name.into());
+        let concerned =
+            self.observer.record_agent_lease(name, lease.map(reports::decode).unwrap_or_default(), now);
+        if let Some((heard, renewed)) = self.heard.get_mut(name).zip(self.observer.agent_renewed(name)) {
+            heard.agent_due = Some(time::after(renewed, RENEW_INTERVAL));
         }
-        concerned.retain(|name| self.nodes.contains_key(name));
         concerned
     }
 
@@ -189,7 +188,27 @@ impl Nodes {
         for heard in self.heard.values_mut() {
             heard.at = now;
         }
-        self.reporters.values_mut().for_each(|reporter| reporter.restart(now));
+        self.observer.restart(now);
+    }
+
+    /// Takes a time out of all grace periods in which no heartbeat could be stored. They do not restart, so that they end
+    /// on a server that stalls often.
+    pub(crate) fn discount(&mut self, stall: SignedDuration, now: Timestamp) {
+        let shift = |at: Timestamp| time::after(at, stall).min(now);
+        for heard in self.heard.values_mut() {
+            (heard.at, heard.agent_due) = (shift(heard.at), heard.agent_due.map(shift));
+        }
+        self.observer.restart(now);
+    }
+
+    /// Whether some node is ready, and so has something to lose by its silence.
+    pub(crate) fn any_ready(&self) -> bool {
+        self.nodes.values().any(Health::is_ready)
+    }
+
+    /// What the agents' reports say about a node; `None` if it does not exist.
+    pub(crate) fn evidence<'a>(&'a self, name: &'a str, now: Timestamp) -> Option<Evidence<'a>> {
+        Evidence::about(&self.observer, name, now)
     }
 
     /// Records that a pod is bound to a node.
@@ -214,17 +233,16 @@ impl Nodes {
         Some(self.get(name)?.verdict?.0)
     }
 
-    /// The names of the nodes that are cut off.
-    pub(crate) fn cut_off(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.nodes
-            .iter()
-            .filter(|(_, node)| node.verdict_since(Verdict::CutOff).is_some())
-            .map(|(name, _)| name)
+    /// The names of the nodes that are dead or cut off.
+    pub(crate) fn unreachable(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.nodes.iter().filter(|(_, node)| node.is_unreachable()).map(|(name, _)| name)
     }
 
-    /// When the last heartbeat of a node arrived.
+    /// When the grace period of a node begins. Its last heartbeat may be ten seconds older than its silence, which the
+    /// Lease of its agent shows. That does not keep a node ready whose kubelet has stopped.
     pub(crate) fn heard(&self, name: &str) -> Option<Timestamp> {
-        self.heard.get(name).map(|heard| heard.at)
+        let Heard { at, agent_due, .. } = self.heard.get(name)?;
+        Some(agent_due.map_or(*at, |due| due.clamp(*at, time::after(*at, HEARTBEAT_INTERVAL))))
     }
 
     /// Since when a node to which pods are bound has not existed.

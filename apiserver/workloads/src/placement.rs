@@ -107,6 +107,14 @@ pub(crate) fn exclude(spec: &mut Value, nodes: &BTreeSet<&str>) {
     }
 }
 
+/// The nodes that some term of a pod's affinity excludes by name, as after [`exclude`].
+pub(crate) fn excluded(spec: &Value) -> BTreeSet<&str> {
+    let required = &spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    let fields = list(&required["nodeSelectorTerms"]).iter().flat_map(|term| list(&term["matchFields"]));
+    let excluding = fields.filter(|field| field["key"] == NAME && field["operator"] == "NotIn");
+    excluding.flat_map(|field| list(&field["values"])).map(text).collect()
+}
+
 fn required_terms(spec: &mut Value) -> &mut Value {
     let node_affinity = metadata::object(metadata::object(spec, "affinity"), "nodeAffinity");
     &mut metadata::object(node_affinity, "requiredDuringSchedulingIgnoredDuringExecution")["nodeSelectorTerms"]

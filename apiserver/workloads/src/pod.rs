@@ -34,7 +34,7 @@ pub(crate) struct Summary {
     pub(crate) is_rejected: bool,
     /// The condition `Ready`, if its status is `True` or `False`, and when that began.
     readiness: Option<(bool, Option<Timestamp>)>,
-    /// Whether it was ready when its node was cut off, and the kubelet has not reported since.
+    /// Whether it was ready when its node was found dead or cut off, and the kubelet has not reported since.
     pub(crate) was_ready_at_cut_off: bool,
     /// Whether it is marked as a pod that never runs twice.
     pub(crate) is_single_instance: bool,

@@ -1,10 +1,11 @@
 //! The controllers of ReplicaSets and ReplicationControllers: keep the wanted number of pods of one template, as
-//! kube-controller-manager does. Unlike there, a pod on a node that is cut off gets a stand-in.
+//! kube-controller-manager does. Unlike there, a pod on a node that is dead or cut off gets a stand-in.
 
 mod rank;
 mod rejected;
 mod replacement;
 mod replica;
+mod stand_in;
 mod status;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::index::selector;
 use crate::kind::Kind;
 use crate::pod::Pod;
 use crate::{read, template};
-pub(crate) use replacement::{recreates, replaceable_from};
+pub(crate) use replacement::{recreates, stand_in_time};
 use replica::Replica;
 
 /// How many pods are created or deleted at most in one round.
@@ -85,11 +86,14 @@ fn scale(
     let mut decision = Decision::nothing();
     let missing =
         (wanted - replicas.len()).saturating_sub(rejected::back_off(pods, facts.now, &mut decision));
-    replicas.iter().for_each(|replica| replica.remove_stand_ins(facts, &mut decision));
-    replicas.iter().for_each(|replica| replica.add_stand_in(facts, &new_pod, &mut decision));
+    replicas.iter().for_each(|replica| stand_in::remove(facts, replica, &new_pod, &mut decision));
+    replicas.iter().for_each(|replica| stand_in::add(facts, replica, &new_pod, &mut decision));
     let create =
         Action::create(Kind::Pod, new_pod).with_event(Event::new("SuccessfulCreate", "Created pod: {}"));
     decision.actions.extend(std::iter::repeat_n(create, missing.min(BURST)));
+    if decision.actions.is_empty() {
+        decision.actions.extend(replicas.iter().filter_map(stand_in::promote));
+    }
     decision
 }
 

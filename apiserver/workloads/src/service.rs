@@ -14,7 +14,7 @@ pub(crate) use backend::Backend;
 use crate::facts::Facts;
 use crate::index::{Change, selector};
 use crate::kind::Kind;
-use crate::nodes::Verdict;
+use crate::nodes::Health;
 use crate::read;
 use crate::related::Relation;
 
@@ -126,14 +126,14 @@ impl<'a> Service<'a> {
         resolved.collect()
     }
 
-    /// The selected pods that have an address and have not ended. Those of a dead node are left out, unless the Service
+    /// The selected pods that have an address and have not ended. Those of a lost node are left out, unless the Service
     /// publishes pods whatever their state.
     pub(crate) fn pods(&self, facts: &Facts<'a>) -> Vec<Backend<'a>> {
         let selector = selector(Kind::Service, &self.spec()["selector"]);
         let pods = facts.index.selected_pods(facts.view, &self.object.key.namespace, &selector);
         let backends = pods.into_iter().filter_map(|pod| {
-            let verdict = facts.index.nodes().verdict(&pod.node_name);
-            Backend::new(pod, verdict).filter(|_| verdict != Some(Verdict::Dead) || self.publishes_unready())
+            let node = facts.index.nodes().get(&pod.node_name);
+            Backend::new(pod, node).filter(|_| !node.is_some_and(Health::is_lost) || self.publishes_unready())
         });
         let mut backends: Vec<_> = backends.collect();
         backend::fall_back_to_cut_off(&mut backends);

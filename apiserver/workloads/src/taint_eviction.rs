@@ -1,25 +1,26 @@
 //! Evicts pods from nodes with `NoExecute` taints, unless they tolerate them, and marks the pods of nodes that are not
 //! ready as not ready. These are the taint eviction controller and a part of the node lifecycle controller of
-//! kube-controller-manager. Unlike there, a pod that may run twice leaves a dead node within seconds.
+//! kube-controller-manager. Unlike there, a pod that may run twice is not ready from the time of its stand-in.
 
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_liveness::Verdict;
 use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_machinery::object::metadata;
-use litek8s_machinery::time::{after, seconds_after};
+use litek8s_machinery::time::seconds_after;
 use litek8s_podspec::tolerates;
 use litek8s_store::Object;
 use serde_json::Value;
 
 use crate::action::{Action, Decision, Event};
 use crate::facts::Facts;
-use crate::failover::REASON_NODE_CUT_OFF;
+use crate::failover::{REASON_NODE_CUT_OFF, REASON_NODE_DEAD};
 use crate::kind::Kind;
-use crate::nodes::{Health, NoExecute, REPLACEMENT_DELAY, Verdict};
+use crate::nodes::{Health, NoExecute};
 use crate::placement;
 use crate::read::{self, text};
-use crate::replica_set::replaceable_from;
+use crate::replica_set::stand_in_time;
 
 /// The condition of a pod that is about to be ended by a disruption.
 pub(crate) const TARGET: &str = "DisruptionTarget";
@@ -27,11 +28,6 @@ pub(crate) const TARGET: &str = "DisruptionTarget";
 /// How long a pod stays that arrives on a node that is tainted already. Its controller may put each replacement on the
 /// same node, and would otherwise do so as fast as the store writes.
 const MIN_STAY_SECONDS: i64 = 10;
-/// How often a pod on a dead node is examined while the reports do not confirm the verdict.
-const CONFIRMATION_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
-/// The messages of the condition [`TARGET`].
-const BY_TAINT: &str = "Taint manager: deleting due to NoExecute taint";
-const BY_DEATH: &str = "Taint manager: deleting because the node is dead and the pod may run twice";
 
 /// The writes that a pod needs.
 pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
@@ -46,30 +42,23 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
     let Some(value) = read::value(object) else { return Decision::nothing() };
     let mut decision = Decision::nothing();
     if let Some(action) = unready(node, &value, facts.now) {
+        // Operators take the condition as the pod's death, so only a pod that may run twice loses it before its node.
+        let due = if node.is_ready() { stand_in_time(facts, &pod) } else { Some(facts.now) };
         // A node that returns may report its pods before itself.
-        match evidence.renewing_until().filter(|_| node.verdict.is_some() && node.ready != "False") {
-            Some(overdue) => decision.requeue(overdue),
-            None => return vec![action].into(),
+        let overdue = evidence.renewing_until().filter(|_| node.verdict.is_some() && node.ready != "False");
+        match due.map(|due| due.max(overdue.unwrap_or(due))) {
+            Some(due) if due <= facts.now => return vec![action].into(),
+            Some(due) => decision.requeue(due),
+            None => {}
         }
     }
     if object.meta.is_terminating() {
         return decision;
     }
     match end(&value, &node.no_execute) {
-        Some(end) if end <= facts.now => return evicted(value, object, BY_TAINT, facts.now).into(),
+        Some(end) if end <= facts.now => return evicted(value, object, facts.now).into(),
         Some(end) => decision.requeue(end),
         None => {}
-    }
-    if let Some(since) = node.verdict_since(Verdict::Dead).filter(|_| !pod.is_finished())
-        // A pod that was put on a node known to be dead would be followed there by each of its replacements.
-        && arrival(&value).is_none_or(|at| at < after(since, REPLACEMENT_DELAY))
-        && let Some(due) = replaceable_from(facts, object, since)
-    {
-        let due = due.max(after(since, REPLACEMENT_DELAY));
-        if due <= facts.now && evidence.is_confirmed_dead() {
-            return evicted(value, object, BY_DEATH, facts.now).into();
-        }
-        decision.requeue(if due > facts.now { due } else { after(facts.now, CONFIRMATION_INTERVAL) });
     }
     decision
 }
@@ -88,6 +77,9 @@ fn unready(node: &Health, pod: &Value, now: Timestamp) -> Option<Action> {
     if node.verdict_since(Verdict::CutOff).is_some() {
         unready["reason"] = REASON_NODE_CUT_OFF.into();
         unready["message"] = "The pod was ready when its node was cut off from the servers.".into();
+    } else if node.is_ready() {
+        unready["reason"] = REASON_NODE_DEAD.into();
+        unready["message"] = "The pod was ready when its node stopped answering.".into();
     }
     let mut changed = pod.clone();
     condition::put(&mut changed["status"], unready);
@@ -120,7 +112,8 @@ fn arrival(pod: &Value) -> Option<Timestamp> {
     bound.max(read::time(&pod["metadata"]["creationTimestamp"]))
 }
 
-fn evicted(pod: Value, object: &Arc<Object>, message: &str, now: Timestamp) -> Vec<Action> {
+fn evicted(pod: Value, object: &Arc<Object>, now: Timestamp) -> Vec<Action> {
+    let message = "Taint manager: deleting due to NoExecute taint";
     let condition = Condition { ty: TARGET, status: "True", reason: "DeletionByTaintManager", message };
     let mut changed = pod;
     let status = metadata::object(&mut changed, "status");

@@ -313,6 +313,14 @@ impl World {
         Some(writes)
     }
 
+    /// Lets time pass in which the controllers run, and know that the store accepts no write.
+    pub(crate) fn stall(&mut self, seconds: i64) {
+        for _ in 0..seconds {
+            self.pass(1);
+            self.index.record_stall(SignedDuration::from_secs(1), self.now);
+        }
+    }
+
     /// Advances the clock, processing every timer at its time.
     pub(crate) fn pass(&mut self, seconds: i64) {
         let end = self.now + SignedDuration::from_secs(seconds);

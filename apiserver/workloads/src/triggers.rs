@@ -66,9 +66,10 @@ pub(crate) fn replica_sets(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
         keys.extend(dependents.filter(|key| key.resource == *Kind::ReplicaSet.resource()).cloned());
     }
     if change.node.health || change.node.placement {
-        let cut_off = index.nodes().cut_off().filter(|_| is_usable(index, &object.key.name));
-        let pods =
-            cut_off.chain([&object.key.name]).flat_map(|node| index.related(Relation::PodOnNode, "", node));
+        let unreachable = index.nodes().unreachable().filter(|_| is_usable(index, &object.key.name));
+        let pods = unreachable
+            .chain([&object.key.name])
+            .flat_map(|node| index.related(Relation::PodOnNode, "", node));
         let sets = pods.filter_map(|pod| owner(view, view.get(pod)?, Kind::ReplicaSet));
         keys.extend(sets.map(|set| set.key.clone()));
     }
@@ -79,7 +80,7 @@ fn is_usable(index: &Index, node: &str) -> bool {
 }
 
 /// The Services of a pod whose endpoint has changed. An endpoint has its node's zone, and does not exist before the
-/// node does or while it is dead.
+/// node does or once it is lost.
 pub(crate) fn services(trigger: &Trigger<'_>, keys: &mut Vec<ObjectKey>) {
     let Trigger { view, index, change } = trigger;
     if service::endpoint_changed(change) {

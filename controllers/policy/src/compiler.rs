@@ -87,6 +87,9 @@ impl Compiler {
     pub fn set_node(&mut self, node: &Node) {
         let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        // A litek8s server taints a silent node while it is still ready. Stand-ins must not wait for it.
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let is_ready = is_ready && !taints.any(|taint| taint.key == "node.kubernetes.io/unreachable");
         let labels = node.metadata.labels.clone().unwrap_or_default();
         let endpoint =
             Endpoint { labels, addresses: objects::node_peer_addresses(node), ..Endpoint::default() };

@@ -14,17 +14,14 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kube::ResourceExt;
 use litek8s_crds::names;
+use litek8s_liveness::snapshot::{self, Agent, Silence};
 use litek8s_podspec::failover;
 use serde::Serialize;
 
 use super::objects::node_condition;
+use crate::runtime::liveness::declared_timeouts;
 pub use findings::out_of_service_fix;
 
-/// An agent is silent when its Lease is this old. Agents renew every 2 s; the rest allows for differing clocks.
-const SILENT: SignedDuration = SignedDuration::from_secs(10);
-/// A peer's report about a node counts if it is this much newer than the node's own Lease. Peers that failed together
-/// with the node have none that new.
-const OVERDUE: SignedDuration = SignedDuration::from_millis(2500);
 /// No Node stays ready with a heartbeat older than this, so such an age shows that the clocks differ.
 const MAX_HEARTBEAT_AGE: SignedDuration = SignedDuration::from_secs(60);
 
@@ -134,7 +131,8 @@ impl NodeStates {
             let heartbeat = heartbeats.get(&name).and_then(|lease| renewed(lease));
             let own_clock =
                 heartbeat.filter(|time| is_ready(node) && now.duration_since(*time) > MAX_HEARTBEAT_AGE);
-            Some((name, Agent::read(lease, own_clock.unwrap_or(now))?))
+            let now = own_clock.unwrap_or(now);
+            Some((name, Agent::new(lease.annotations(), renewed(lease)?, declared_timeouts(lease), now)))
         };
         let agents: BTreeMap<String, Agent> = nodes.iter().filter_map(agent).collect();
         Self(nodes.iter().map(|node| (node.name_any(), health(node, &agents))).collect())
@@ -169,37 +167,9 @@ impl NodeStates {
     }
 }
 
-/// The name of the pod on a node that is cut off in whose place `pod` runs.
+/// The name of the pod on a dead or cut-off node in whose place `pod` runs.
 pub fn stand_in_for(pod: &Pod) -> Option<&str> {
     pod.annotations().get(failover::ANNOTATION_STAND_IN_FOR).map(String::as_str)
-}
-
-/// What an agent's Lease says.
-struct Agent {
-    renewed: Timestamp,
-    age: SignedDuration,
-    /// `None` from an agent that does not probe its peers.
-    unreachable: Option<BTreeSet<String>>,
-    lan_peers: BTreeSet<String>,
-}
-
-impl Agent {
-    fn read(lease: &Lease, now: Timestamp) -> Option<Self> {
-        let listed = |annotation: &str| -> Option<BTreeSet<String>> {
-            Some(lease.annotations().get(annotation)?.split_terminator(',').map(str::to_owned).collect())
-        };
-        let renewed = renewed(lease)?;
-        Some(Self {
-            renewed,
-            age: now.duration_since(renewed).max(SignedDuration::ZERO),
-            unreachable: listed(failover::ANNOTATION_UNREACHABLE_PEERS),
-            lan_peers: listed(failover::ANNOTATION_LAN_PEERS).unwrap_or_default(),
-        })
-    }
-
-    fn reaches(&self, node: &str) -> Option<bool> {
-        self.unreachable.as_ref().map(|unreachable| !unreachable.contains(node))
-    }
 }
 
 fn health(node: &Node, agents: &BTreeMap<String, Agent>) -> NodeHealth {
@@ -223,7 +193,7 @@ fn health(node: &Node, agents: &BTreeMap<String, Agent>) -> NodeHealth {
         evidence,
         ready_condition: is_ready(node),
         zone: node.labels().get("topology.kubernetes.io/zone").cloned(),
-        lan_peers: agents.get(&name).map(|agent| agent.lan_peers.clone()).unwrap_or_default(),
+        lan_peers: agents.get(&name).into_iter().flat_map(Agent::lan_peers).map(str::to_owned).collect(),
         name,
     }
 }
@@ -231,21 +201,19 @@ fn health(node: &Node, agents: &BTreeMap<String, Agent>) -> NodeHealth {
 /// `None` if the Leases add nothing to the Node's condition. `timed_out` says that the server misses its heartbeats.
 fn by_leases(node: &Node, agents: &BTreeMap<String, Agent>, timed_out: bool) -> Option<(NodeState, String)> {
     let name = node.name_any();
-    let own = agents.get(&name).filter(|own| own.age > OVERDUE)?;
-    let is_probed = node.annotations().contains_key(names::ANNOTATION_WIREGUARD_PUBLIC_KEY);
-    let witnesses = agents.iter().filter(|(_, peer)| is_probed && peer.age <= SILENT.min(own.age - OVERDUE));
-    let reports: Vec<(&String, bool)> =
-        witnesses.filter_map(|(peer, agent)| Some((peer, agent.reaches(&name)?))).collect();
-    let (is_silent, heard) = (own.age > SILENT, format!("its agent was last heard at {:.0}", own.renewed));
-    if let Some((peer, _)) = reports.iter().find(|(_, reaches)| *reaches) {
-        let evidence = format!("{heard}; {peer} still reaches the machine, where pods run without the agent");
-        return is_silent.then_some((NodeState::AgentSilent, evidence));
+    let in_mesh = node.annotations().contains_key(names::ANNOTATION_WIREGUARD_PUBLIC_KEY);
+    let silence = snapshot::judge(agents, &name, in_mesh)?;
+    let heard = format!("its agent was last heard at {:.0}", agents.get(&name)?.renewed);
+    match silence {
+        Silence::ReachedBy(peer) => Some((
+            NodeState::AgentSilent,
+            format!("{heard}; {peer} still reaches the machine, where pods run without the agent"),
+        )),
+        Silence::Unreachable => {
+            Some((NodeState::Unreachable, format!("{heard}, and no other node reaches it")))
+        }
+        Silence::Unobserved | _ => (!timed_out).then_some((NodeState::AgentSilent, heard)),
     }
-    // An agent that has itself reported the loss of these peers outlived it: only its clock may be behind.
-    if reports.iter().any(|(peer, _)| is_silent || own.reaches(peer) != Some(false)) {
-        return Some((NodeState::Unreachable, format!("{heard}, and no other node reaches it")));
-    }
-    (is_silent && !timed_out).then_some((NodeState::AgentSilent, heard))
 }
 
 fn is_ready(node: &Node) -> bool {

@@ -1,33 +1,17 @@
-//! Determines which nodes are alive, from the agents' Leases and from what other agents observe. Pure: times are
-//! arguments.
-//!
-//! An expired Lease shows only that an agent is silent, not that its node is dead: the kernel forwards traffic without
-//! the agent. Whether the node is dead is decided by its neighbours, which probe one of its VIPs by ARP. The age of a
-//! Lease is measured from the moment when the controller saw its renewal, so clocks need not agree. While no agent
-//! renews its Lease, no node is judged, except that one whose Lease had expired before still gets no new VIPs.
-//!
-//! The stronger the evidence of the neighbours, the less the Lease has to add:
-//!
-//! | reported as | by one neighbour | by two |
-//! | --- | --- | --- |
-//! | unreachable: a VIP is silent | Lease expired | Lease overdue |
-//! | absent: the whole machine is silent, the router is not | Lease overdue | Lease not renewed since |
+//! Reads the agents' Leases, and records their renewals for [`judge`]. The age of a Lease is measured from the moment
+//! when the controller saw its renewal, so clocks need not agree. Pure: times are arguments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
 use litek8s_crds::attachment::{self, AttachmentReports};
 use litek8s_crds::{BgpSession, Finding, Takeovers, names};
+use litek8s_liveness::monitors::Monitor;
+pub(crate) use litek8s_liveness::monitors::judge;
+use litek8s_liveness::{Renewals, Timeouts};
 use litek8s_podspec::failover::ANNOTATION_UNREACHABLE_PEERS;
-
-/// A Lease is overdue after this time. Agents renew every 2 s.
-const OVERDUE: SignedDuration = SignedDuration::from_millis(2500);
-/// A Lease has expired after this time.
-const EXPIRY: SignedDuration = SignedDuration::from_secs(6);
-/// How many neighbours make a report count more than that of a single one, which may be wrong about its own link.
-const WITNESSES: usize = 2;
 
 /// What is known about an agent from its Lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,6 +22,8 @@ pub(crate) struct LeaseFact {
     pub(crate) heard: Timestamp,
     /// False while `heard` is only assumed: the Lease was listed, or no renewal could be seen for a time.
     pub(crate) was_renewed: bool,
+    /// As the agent declares them, or longer if its renewals were seen to be late.
+    pub(crate) timeouts: Timeouts,
     /// The nodes whose VIPs do not answer this agent's probes.
     pub(crate) unreachable: BTreeSet<String>,
     /// Those of them that answer nothing at all, each with the time at which the controller first saw that report.
@@ -86,6 +72,7 @@ impl LeaseFact {
             node,
             heard,
             was_renewed: true,
+            timeouts: declared_timeouts(lease),
             unreachable,
             absent,
             unserved,
@@ -103,12 +90,12 @@ impl LeaseFact {
 
     /// Whether the agent was seen to renew the Lease, and the next renewal is not overdue.
     pub(crate) fn is_current(&self, now: Timestamp) -> bool {
-        self.was_renewed && now.duration_since(self.heard) < OVERDUE
+        self.was_renewed && now.duration_since(self.heard) < self.timeouts.overdue()
     }
 
     /// Whether the agent was seen to renew the Lease, and it has not expired since.
     pub(crate) fn is_valid(&self, now: Timestamp) -> bool {
-        self.was_renewed && now.duration_since(self.heard) < EXPIRY
+        self.was_renewed && now.duration_since(self.heard) < self.timeouts.expiry()
     }
 
     /// Whether the agent's reports differ; a mere renewal makes no difference.
@@ -122,60 +109,41 @@ impl LeaseFact {
     }
 }
 
-/// What is wrong with a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Life {
-    /// Its agent is silent, but its VIPs may still answer. It keeps its VIPs and gets no new ones.
-    Mute,
-    /// It does not answer its neighbours.
-    Dead,
-}
-
-/// Returns the nodes that are not healthy, and the time at which this may change although no event arrives.
-pub(crate) fn judge(leases: &[LeaseFact], now: Timestamp) -> (BTreeMap<String, Life>, Option<Timestamp>) {
-    let age = |lease: &LeaseFact| now.duration_since(lease.heard);
-    let fresh: Vec<&LeaseFact> = leases.iter().filter(|lease| age(lease) < OVERDUE).collect();
-    let newest = leases.iter().map(|lease| lease.heard).max().unwrap_or(now);
-    let mut lives = BTreeMap::new();
-    let mut wake: Option<Timestamp> = None;
-    for lease in leases {
-        let reports =
-            |other: &&&LeaseFact| other.unreachable.contains(&lease.node) && other.node != lease.node;
-        let witnesses: Vec<&LeaseFact> = fresh.iter().filter(reports).copied().collect();
-        let absences = || witnesses.iter().filter_map(|other| other.absent.get(&lease.node));
-        let monitors = absences().filter(|since| lease.heard <= **since).count();
-        let is_absent = monitors >= WITNESSES || (monitors > 0 && is_lost_to_mesh(&fresh, &lease.node));
-        let is_suspect = witnesses.len() >= WITNESSES || absences().next().is_some();
-        let others = fresh.iter().any(|other| other.node != lease.node);
-        let (overdue, over) = (age(lease) >= OVERDUE, age(lease) >= EXPIRY);
-        if is_absent || (overdue && is_suspect) || (over && !witnesses.is_empty()) {
-            lives.insert(lease.node.clone(), Life::Dead);
-        } else if over && (others || newest.duration_since(lease.heard) >= EXPIRY) {
-            lives.insert(lease.node.clone(), Life::Mute);
-        }
-        let spans = [Some(EXPIRY), is_suspect.then_some(OVERDUE)];
-        for span in spans.into_iter().flatten() {
-            let due = lease.heard.saturating_add(span).unwrap_or(Timestamp::MAX);
-            if due > now {
-                wake = Some(wake.map_or(due, |wake| wake.min(due)));
-            }
-        }
+impl Monitor for LeaseFact {
+    fn node(&self) -> &str {
+        &self.node
     }
-    (lives, wake)
+
+    fn renewed(&self) -> Timestamp {
+        self.heard
+    }
+
+    fn timeouts(&self) -> Timeouts {
+        self.timeouts
+    }
+
+    fn finds_unreachable(&self, node: &str) -> bool {
+        self.unreachable.contains(node)
+    }
+
+    fn absent_since(&self, node: &str) -> Option<Timestamp> {
+        self.absent.get(node).copied()
+    }
+
+    fn reaches_in_mesh(&self, node: &str) -> Option<bool> {
+        self.unreachable_peers.as_ref().map(|peers| !peers.contains(node))
+    }
 }
 
-/// Whether several peers probe the node in the mesh, and none reaches it. That stands in for a second monitor, which a
-/// VipNetwork of two nodes lacks.
-fn is_lost_to_mesh(fresh: &[&LeaseFact], node: &str) -> bool {
-    let others = fresh.iter().filter(|other| other.node != node);
-    let mut reports = others.filter_map(|other| other.unreachable_peers.as_ref());
-    reports.clone().count() >= WITNESSES && reports.all(|peers| peers.contains(node))
+/// The timeouts by a Lease's `leaseDurationSeconds`.
+pub(crate) fn declared_timeouts(lease: &Lease) -> Timeouts {
+    Timeouts::declared(lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds))
 }
 
 /// The agents' Leases seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    leases: BTreeMap<String, (Option<Timestamp>, LeaseFact)>,
+    leases: BTreeMap<String, (Option<Timestamp>, Renewals, LeaseFact)>,
     last: Option<Timestamp>,
 }
 
@@ -186,19 +154,24 @@ impl Heard {
         let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
         // After an outage of the API, the first agent that renews its Lease is not the only one alive. After the clock
         // was set back, no Lease would expire until it shows the old time again.
-        if self.last.is_some_and(|last| now < last || now.duration_since(last) > OVERDUE) {
+        if self.last.is_some_and(|last| now < last || self.is_outage(last, now)) {
             self.restart(now);
         }
         self.last = Some(now);
         match self.leases.get_mut(&fact.node) {
-            Some((before, known)) => {
+            Some((before, renewals, known)) => {
+                if *before != renewed {
+                    renewals.record(now);
+                }
+                fact.timeouts = fact.timeouts.max(renewals.timeouts());
                 let heard = if *before == renewed { known.heard } else { now };
                 fact.absent.retain(|node, since| {
                     let first = known.absent.get(node);
                     *since = first.copied().unwrap_or(now);
                     first.is_some() || *before != renewed
                 });
-                let changed = fact.differs(known) || heard.duration_since(known.heard) >= EXPIRY;
+                let changed =
+                    fact.differs(known) || heard.duration_since(known.heard) >= known.timeouts.expiry();
                 fact.was_renewed = known.was_renewed || *before != renewed;
                 *before = renewed;
                 *known = LeaseFact { heard, ..fact };
@@ -208,10 +181,17 @@ impl Heard {
                 // The report may be of any age. It counts once the Lease is renewed with it.
                 fact.absent.clear();
                 fact.was_renewed = false;
-                self.leases.insert(fact.node.clone(), (renewed, fact));
+                self.leases.insert(fact.node.clone(), (renewed, Renewals::default(), fact));
                 true
             }
         }
+    }
+
+    /// Whether the time since the `last` change of any Lease is too long for an agent that was renewing then.
+    fn is_outage(&self, last: Timestamp, now: Timestamp) -> bool {
+        let renewing = self.leases.values().filter(|(_, _, fact)| fact.is_current(last));
+        let shortest = renewing.map(|(_, _, fact)| fact.timeouts).min().unwrap_or_default();
+        now.duration_since(last) > shortest.overdue()
     }
 
     /// Removes the record of a deleted Lease: its node is gone, or has another agent.
@@ -225,23 +205,26 @@ impl Heard {
     /// before keeps the age that it had: that time says nothing for its agent, and nothing against it.
     pub(crate) fn restart(&mut self, now: Timestamp) {
         let last = self.last.replace(now).unwrap_or(now);
-        for (_, fact) in self.leases.values_mut() {
+        for (_, _, fact) in self.leases.values_mut() {
             fact.absent.clear();
             fact.was_renewed = false;
             let age = last.duration_since(fact.heard);
-            fact.heard = if age < OVERDUE { now } else { now.checked_sub(age).unwrap_or(fact.heard) };
+            fact.heard =
+                if age < fact.timeouts.overdue() { now } else { now.checked_sub(age).unwrap_or(fact.heard) };
         }
     }
 
     /// The current record of every agent.
     pub(crate) fn facts(&self) -> Vec<LeaseFact> {
-        self.leases.values().map(|(_, fact)| fact.clone()).collect()
+        self.leases.values().map(|(_, _, fact)| fact.clone()).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use jiff::SignedDuration;
     use k8s_openapi::jiff::Timestamp as Time;
+    use litek8s_liveness::monitors::Failure;
 
     use super::*;
     use crate::vip::fixture::at;
@@ -251,7 +234,7 @@ mod tests {
         LeaseFact { node: node.into(), heard: at(heard), unreachable, passed: true, ..LeaseFact::default() }
     }
 
-    fn lives(leases: &[LeaseFact], now: i64) -> Vec<(String, Life)> {
+    fn lives(leases: &[LeaseFact], now: i64) -> Vec<(String, Failure)> {
         judge(leases, at(now)).0.into_iter().collect()
     }
 
@@ -262,7 +245,7 @@ mod tests {
             let absent = absent.then(|| ("a".to_owned(), at(1))).into_iter().collect();
             let monitor = LeaseFact { absent, unreachable_peers: lost(), ..lease("b", 1, &["a"]) };
             let peer = LeaseFact { unreachable_peers, ..lease("c", 1, &[]) };
-            lives(&[lease("a", renewed, &[]), monitor, peer], 2) == [("a".to_owned(), Life::Dead)]
+            lives(&[lease("a", renewed, &[]), monitor, peer], 2) == [("a".to_owned(), Failure::Dead)]
         };
         assert!(is_dead(0, true, lost()));
         assert!(!is_dead(2, true, lost()), "it has renewed its Lease since");
@@ -274,7 +257,7 @@ mod tests {
     fn two_witnesses_and_an_overdue_lease_are_a_dead_node() {
         let all = [lease("a", 100, &[]), lease("b", 102, &["a"]), lease("c", 102, &["a"])];
         assert_eq!(lives(&all, 102), [], "its Lease may still be renewed");
-        assert_eq!(lives(&all, 103), [("a".into(), Life::Dead)]);
+        assert_eq!(lives(&all, 103), [("a".into(), Failure::Dead)]);
         let one = [lease("a", 100, &[]), lease("b", 102, &["a"]), lease("c", 102, &[])];
         assert_eq!(lives(&one, 103), [], "one witness may be the one that is cut off");
         assert_eq!(judge(&all, at(102)).1, Some(at(102) + SignedDuration::from_millis(500)));
@@ -284,9 +267,9 @@ mod tests {
     fn a_silent_agent_whose_vips_answer_is_mute_and_one_witness_makes_it_dead() {
         let answering = [lease("a", 100, &[]), lease("b", 106, &[])];
         assert_eq!(lives(&answering, 105), []);
-        assert_eq!(lives(&answering, 106), [("a".into(), Life::Mute)]);
+        assert_eq!(lives(&answering, 106), [("a".into(), Failure::Silent)]);
         let gone = [lease("a", 100, &[]), lease("b", 106, &["a"])];
-        assert_eq!(lives(&gone, 106), [("a".into(), Life::Dead)]);
+        assert_eq!(lives(&gone, 106), [("a".into(), Failure::Dead)]);
     }
 
     #[test]
@@ -326,7 +309,7 @@ mod tests {
         assert!(heard.hear(&reporting("b", 2), at(101)));
         assert_eq!(lives(&heard.facts(), 101), []);
         assert!(heard.hear(&reporting("c", 2), at(101)));
-        assert_eq!(lives(&heard.facts(), 101), [("a".into(), Life::Dead)]);
+        assert_eq!(lives(&heard.facts(), 101), [("a".into(), Failure::Dead)]);
         heard.hear(&object("a", 3, ""), at(102));
         assert!(!heard.hear(&reporting("b", 4), at(103)) && !heard.hear(&reporting("c", 4), at(103)));
         assert_eq!(lives(&heard.facts(), 103), [], "a repeated report is no new one");
@@ -338,7 +321,7 @@ mod tests {
         heard.hear(&reporting("b", 2), at(102));
         let overdue = at(102) + SignedDuration::from_millis(500);
         assert_eq!(judge(&heard.facts(), at(102)), (BTreeMap::new(), Some(overdue)));
-        assert_eq!(lives(&heard.facts(), 103), [("a".into(), Life::Dead)]);
+        assert_eq!(lives(&heard.facts(), 103), [("a".into(), Failure::Dead)]);
     }
 
     #[test]
@@ -351,7 +334,7 @@ mod tests {
         }
         assert_eq!(lives(&heard.facts(), 100), [], "the reports may be from before a power cut");
         assert!(heard.hear(&reporting("b", 2), at(101)) && heard.hear(&reporting("c", 2), at(101)));
-        assert_eq!(lives(&heard.facts(), 101), [("a".into(), Life::Dead)]);
+        assert_eq!(lives(&heard.facts(), 101), [("a".into(), Failure::Dead)]);
     }
 
     #[test]
@@ -376,7 +359,7 @@ mod tests {
         for second in 100..=110 {
             heard.hear(&object("b", second, ""), at(second));
         }
-        let mute = [("a".to_owned(), Life::Mute)];
+        let mute = [("a".to_owned(), Failure::Silent)];
         assert_eq!(lives(&heard.facts(), 159), mute, "while nobody is heard");
         heard.hear(&object("b", 160, ""), at(160));
         assert_eq!(lives(&heard.facts(), 160), mute, "after that");
@@ -397,7 +380,7 @@ mod tests {
         for second in 3..12 {
             heard.hear(&object("b", second, "a"), at(second));
         }
-        assert_eq!(judge(&heard.facts(), at(11)).0, BTreeMap::from([("a".into(), Life::Dead)]));
+        assert_eq!(judge(&heard.facts(), at(11)).0, BTreeMap::from([("a".into(), Failure::Dead)]));
     }
 
     #[test]
@@ -411,6 +394,25 @@ mod tests {
         assert!(heard.hear(&lease, at(101)) && !heard.hear(&lease, at(102)));
         assert_eq!(heard.facts()[0].unserved["public"], "interface eth1 has no carrier");
         assert_eq!(heard.facts()[0].heard, at(100), "it was not renewed");
+    }
+
+    #[test]
+    fn a_slow_agent_has_more_time_and_is_no_witness_of_a_stall() {
+        let mut heard = Heard::default();
+        for second in 0..=60 {
+            heard.hear(&object("fast", second, ""), at(second));
+            if second % 5 == 0 {
+                heard.hear(&object("slow", second, ""), at(second));
+            }
+            assert!(second < 10 || heard.facts().iter().all(|fact| fact.is_current(at(second))), "{second}");
+        }
+        for second in 60..90 {
+            assert_eq!(lives(&heard.facts(), second), [], "the controller hears nobody");
+        }
+        for second in 61..=72 {
+            heard.hear(&object("fast", second, ""), at(second));
+            assert_eq!(lives(&heard.facts(), second).is_empty(), second < 70, "{second}");
+        }
     }
 
     #[test]

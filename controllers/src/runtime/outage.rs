@@ -8,9 +8,11 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::names;
+use litek8s_liveness::Verdict;
+use litek8s_liveness::monitors::Failure;
 use litek8s_podspec::failover;
 
-use super::liveness::{self, LeaseFact, Life};
+use super::liveness::{self, LeaseFact};
 
 /// How long a site that is back has for all of its nodes to reconnect and to report their pods.
 const GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
@@ -55,12 +57,12 @@ impl Outage {
     pub(crate) fn of_node(node: &Node) -> Option<Self> {
         let conditions = node.status.as_ref()?.conditions.iter().flatten();
         let outages = conditions.filter_map(|condition| {
-            match (condition.type_.as_str(), condition.status.as_str(), condition.reason.as_deref()) {
-                (failover::CONDITION_REACHABLE, "False", Some(failover::REASON_DEAD)) => Some(Self::Dead),
-                (failover::CONDITION_REACHABLE, "False", Some(failover::REASON_CUT_OFF)) => {
-                    Some(Self::CutOff)
-                }
-                ("Ready", "Unknown", _) => Some(Self::Silent),
+            let verdict =
+                Verdict::of_condition(&condition.status, condition.reason.as_deref().unwrap_or_default());
+            match (condition.type_.as_str(), verdict) {
+                (failover::CONDITION_REACHABLE, Verdict::Dead) => Some(Self::Dead),
+                (failover::CONDITION_REACHABLE, Verdict::CutOff) => Some(Self::CutOff),
+                ("Ready", _) if condition.status == "Unknown" => Some(Self::Silent),
                 _ => None,
             }
         });
@@ -81,10 +83,9 @@ pub(crate) fn judge(
         .filter_map(|node| Outage::of_node(node).map(|outage| (node.name_any(), outage)))
         .collect();
     let outages = leases.iter().filter_map(|lease| {
-        let observed = lives.get(&lease.node).map(|life| match life {
-            Life::Mute => Outage::Silent,
-            Life::Dead => Outage::Dead,
-        });
+        let observed = lives
+            .get(&lease.node)
+            .map(|failure| if *failure == Failure::Dead { Outage::Dead } else { Outage::Silent });
         let recorded = recorded.get(&lease.node).copied().filter(|outage| match outage {
             // A kubelet may be silent beside a live agent.
             Outage::Silent => !lease.is_valid(now),

@@ -12,6 +12,7 @@ use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PO
 use litek8s_crds::service_annotations::{FOREIGN_ADDRESSES, FOREIGN_POOL, first};
 use litek8s_crds::{Port, PortReport, PortReports, PortState};
 use litek8s_machinery::object::condition::{status_of, transition_time};
+use litek8s_podspec::failover::{CONDITION_REACHABLE, REASON_DEAD};
 
 /// The reason of a condition, and of its Event, when a port has another owner.
 const PORT_CONFLICT: &str = "PortConflict";
@@ -26,6 +27,8 @@ const MAX_NAMED: usize = 5;
 pub(super) struct NodeFact {
     name: String,
     ready: bool,
+    /// A dead node stays ready for the grace period.
+    dead: bool,
     /// Whether its label keeps it out of load balancers.
     excluded: bool,
     /// One of each family; the external one if there is one.
@@ -44,6 +47,11 @@ impl NodeFact {
         Some(Self {
             name: node.metadata.name.clone()?,
             ready: status.conditions.iter().flatten().any(|c| c.type_ == "Ready" && c.status == "True"),
+            dead: status
+                .conditions
+                .iter()
+                .flatten()
+                .any(|c| c.type_ == CONDITION_REACHABLE && c.reason.as_deref() == Some(REASON_DEAD)),
             excluded: node
                 .metadata
                 .labels
@@ -185,6 +193,8 @@ fn serving(key: &str, spec: &ServiceSpec, ports: &[Port], facts: &Facts<'_>) -> 
             && facts.endpoint_nodes.as_ref().is_none_or(|nodes| nodes.contains(&node.name))
             && ports.iter().any(|&port| node.serves(port, key))
     });
+    let has_live = candidates.clone().any(|node| !node.dead);
+    let candidates = candidates.filter(|node| !(node.dead && has_live));
     let (complete, partial): (Vec<&NodeFact>, Vec<&NodeFact>) =
         candidates.copied().partition(|node| ports.iter().all(|&port| node.serves(port, key)));
     let has_family = |ip: &&IpAddr| {

@@ -63,6 +63,15 @@ fn only_ready_nodes_that_report_the_ports_are_listed() {
 }
 
 #[test]
+fn a_dead_node_gives_way_to_others() {
+    let mut nodes = [1, 2].map(|number| node(number, OPEN, OPEN));
+    let dead = json!({"type": "litek8s.dev/Reachable", "status": "False", "reason": "Dead"});
+    nodes[0]["status"]["conditions"].as_array_mut().unwrap().push(dead);
+    assert_eq!(addresses(&settle(&service(), &nodes, None, None)), ["192.0.2.2"]);
+    assert_eq!(addresses(&settle(&service(), &nodes[..1], None, None)), ["192.0.2.1"]);
+}
+
+#[test]
 fn a_node_that_lacks_a_port_is_listed_only_if_all_do() {
     let nodes = [node(1, OPEN, MACHINE), node(2, ("a/b", "Open"), OPEN), node(3, OPEN, OPEN)];
     let settled = settle(&service(), &nodes, None, None);

@@ -1,5 +1,6 @@
 //! Dead, cut-off and merely silent nodes, with all controllers at work. `h1` and `h2` are a home, `c` is a cloud VM.
 
+mod false_alarms;
 mod sites;
 
 use jiff::SignedDuration;
@@ -43,7 +44,7 @@ fn counts(sites: &Sites) -> Value {
 }
 
 #[test]
-fn a_dead_node_loses_its_endpoints_at_once_and_then_the_pods_that_may_run_twice() {
+fn a_dead_node_gets_stand_ins_within_seconds_and_loses_its_pods_late() {
     let mut sites = home_and_cloud();
     sites.deploy("single", recreate);
     deploy(&mut sites, "data", "volumes", json!([{"name": "v", "nfs": {"server": "a", "path": "/"}}]));
@@ -52,22 +53,29 @@ fn a_dead_node_loses_its_endpoints_at_once_and_then_the_pods_that_may_run_twice(
     }
     let moved = |sites: &Sites| -> Vec<&str> {
         let apps = ["web", "20s", "300s", "single", "data", "forever"];
-        apps.into_iter().filter(|app| sites.placed(app) == ["h2"]).collect()
+        apps.into_iter().filter(|app| sites.placed(app).contains(&"h2".to_owned())).collect()
     };
     sites.set(&["h1"], Off, 2);
     assert_eq!(sites.endpoints(), ["h1 ready"]);
     sites.world.pass(1);
     assert_eq!(sites.verdict("h1"), "Dead");
-    assert!(sites.endpoints().is_empty() && moved(&sites).is_empty());
-    assert!(sites.world.get(Kind::Endpoints, "web")["subsets"][0].is_null());
+    assert_eq!(sites.endpoints(), ["h1 ready cut-off"]);
+    assert!(moved(&sites).is_empty());
     sites.world.pass(1);
     sites.run(4);
     assert_eq!(moved(&sites), ["web"]);
-    assert_eq!(sites.endpoints(), ["h2 ready"]);
-    assert!(!condition::is_true(&sites.node("h1"), "Ready"));
+    assert_eq!(sites.endpoints(), ["h1 cut-off", "h2 ready"]);
+    assert_eq!(counts(&sites), json!([1, 1, 1]));
     sites.run(20);
     assert_eq!(moved(&sites), ["web", "20s"]);
-    sites.run(290);
+    sites.run(14);
+    assert!(!condition::is_true(&sites.node("h1"), "Ready"));
+    assert_eq!(sites.endpoints(), ["h2 ready"]);
+    assert_eq!(sites.placed("web"), ["h2"]);
+    assert!(!json!(sites.world.list(Kind::Pod)).to_string().contains(ANNOTATION_STAND_IN_FOR));
+    sites.run(294);
+    assert_eq!(moved(&sites), ["web", "20s", "300s"]);
+    sites.run(10);
     assert_eq!(moved(&sites), ["web", "20s", "300s", "single", "data"]);
     sites.set(&["h1"], Up, 2);
     assert_eq!(sites.verdict("h1"), "LeaseRenewed");
@@ -110,6 +118,8 @@ fn nodes_that_die_one_after_the_other_are_not_most_nodes_at_once() {
     let mut sites = web_on(&["h1", "h2", "h3"]);
     sites.set(&["h1"], Off, 20);
     sites.set(&["h2"], Off, 10);
+    assert_eq!(sites.endpoints(), ["h1 cut-off", "h2 cut-off", "h3 ready"]);
+    sites.run(40);
     assert_eq!(sites.placed("web"), ["h3"]);
 }
 
@@ -149,7 +159,7 @@ fn a_cut_off_home_keeps_its_pods_through_new_leaders_and_a_slow_return() {
     sites.world.add(Kind::PodDisruptionBudget, "web", budget);
     let pods = sites.world.names(Kind::Pod);
     sites.world.written.clear();
-    sites.set(HOME, Unreachable, 10);
+    sites.set(HOME, Unreachable, 20);
     for seconds in [0, 400, 60] {
         sites.run(seconds);
         sites.world.now += SignedDuration::from_hours(3);
@@ -231,7 +241,7 @@ fn a_stand_in_that_is_cut_off_or_dies_gets_another() {
     let mut sites = web_on(&["h1", "c", "d1", "d2"]);
     sites.set(&["h1"], Unreachable, 20);
     sites.set(&["c"], Unreachable, 20);
-    sites.set(&["d1"], Off, 20);
+    sites.set(&["d1"], Off, 44);
     assert_eq!(sites.placed("web"), ["h1", "c", "d2"]);
     sites.set(&["c"], Up, 20);
     assert_eq!(sites.placed("web"), ["h1", "c"]);

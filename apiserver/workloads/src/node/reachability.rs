@@ -1,5 +1,6 @@
 //! Keeps a Node's condition `litek8s.dev/Reachable` equal to the verdict, with an Event for each change.
 
+use litek8s_liveness::Verdict;
 use litek8s_machinery::object::{condition, metadata};
 use litek8s_podspec::failover::CONDITION_REACHABLE;
 use serde_json::Value;
@@ -7,7 +8,6 @@ use serde_json::Value;
 use crate::action::{Action, Decision, Event};
 use crate::facts::Facts;
 use crate::kind::Kind;
-use crate::nodes::Verdict;
 
 /// The write of a changed verdict, or else the time at which to examine the node again.
 pub(super) fn decide(facts: &Facts<'_>, name: &str, node: &Value) -> Decision {
@@ -23,13 +23,14 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str, node: &Value) -> Decision {
         condition::remove(status, CONDITION_REACHABLE);
         return vec![Action::status(Kind::Node, changed)].into();
     };
-    let wanted = verdict.condition();
+    let (truth, reason, message) = verdict.condition();
+    let wanted = condition::Condition { ty: CONDITION_REACHABLE, status: truth, reason, message };
     condition::set(status, &wanted, facts.now);
     let event = match verdict {
         Verdict::Reachable => Event::new("NodeReachable", wanted.message),
         Verdict::Dead => Event::warning("NodeDead", wanted.message),
         Verdict::CutOff => Event::warning("NodeCutOff", wanted.message),
-        Verdict::Unknown => Event::warning("NodeReachabilityUnknown", wanted.message),
+        Verdict::Unknown | _ => Event::warning("NodeReachabilityUnknown", wanted.message),
     };
     vec![Action::status(Kind::Node, changed).with_event(event)].into()
 }

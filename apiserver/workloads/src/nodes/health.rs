@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Taint;
+use litek8s_liveness::Verdict;
 use litek8s_machinery::object::condition;
+use litek8s_podspec::failover::CONDITION_REACHABLE;
 use litek8s_store::Object;
 
-use super::verdict::Verdict;
 use crate::placement;
 use crate::read::{self, list, text};
 use crate::service::ZONE;
@@ -62,7 +63,9 @@ impl Health {
             let added = read::time(&value["timeAdded"]).filter(|added| *added <= now);
             NoExecute { taint, since: added.or(known.map(|known| known.since)).unwrap_or(now) }
         });
-        let verdict = Verdict::read(&value["status"]).map(|(verdict, since)| {
+        let verdict = condition::find(&value["status"], CONDITION_REACHABLE).map(|stored| {
+            let verdict = Verdict::of_condition(text(&stored["status"]), text(&stored["reason"]));
+            let since = read::time(&stored["lastTransitionTime"]);
             let known = before.and_then(|before| before.verdict_since(verdict));
             (verdict, known.or(since.filter(|since| *since <= now)).unwrap_or(now))
         });
@@ -92,6 +95,11 @@ impl Health {
     /// Whether it is dead or cut off.
     pub(crate) fn is_unreachable(&self) -> bool {
         self.verdict.is_some_and(|(verdict, _)| verdict.is_unreachable())
+    }
+
+    /// Whether it is dead and no longer ready, so that its return is not waited for.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.verdict_since(Verdict::Dead).is_some() && !self.is_ready()
     }
 
     /// Whether its pods stay, however long it is not ready.

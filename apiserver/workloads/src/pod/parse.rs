@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::{Container, JobDetails, NamedPort, Phase, PodCondition, Summary};
-use crate::failover::REASON_NODE_CUT_OFF;
+use crate::failover::{REASON_NODE_CUT_OFF, REASON_NODE_DEAD};
 use crate::kind::Kind;
 use crate::placement;
 use crate::taint_eviction::TARGET;
@@ -150,7 +150,8 @@ impl Summary {
         let deletion_cost = annotations.get(DELETION_COST).and_then(|cost| cost.as_ref()?.parse().ok());
         let annotation = |name: &str| annotations.get(name).and_then(Option::as_deref);
         let is_cut_off = |it: &Condition| {
-            it.reason.as_deref() == Some(REASON_NODE_CUT_OFF) && it.status.as_deref() == Some("False")
+            matches!(it.reason.as_deref(), Some(REASON_NODE_CUT_OFF | REASON_NODE_DEAD))
+                && it.status.as_deref() == Some("False")
         };
         let was_ready_at_cut_off = items(&status.conditions).any(is_cut_off);
         Self {

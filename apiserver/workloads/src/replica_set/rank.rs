@@ -5,9 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use litek8s_liveness::Verdict;
 use litek8s_store::Object;
 
-use super::replica::{Replica, cut_off_since};
+use super::replica::{Replica, is_serving};
 use crate::claim::controlled;
 use crate::facts::Facts;
 use crate::kind::Kind;
@@ -57,13 +58,13 @@ fn rank(facts: &Facts<'_>, replica: &Replica<'_>, neighbours: &BTreeMap<String, 
     let (now, pod) = (facts.now, replica.representative());
     let phase = pod.phase.rank();
     let created = pod.object.meta.creation_timestamp.as_deref().and_then(|text| text.parse().ok());
-    let ready = pod.is_ready();
+    let ready = is_serving(facts, pod);
     (
         !pod.node_name.is_empty(),
         phase,
         ready,
         // It may be serving its own site as well.
-        cut_off_since(facts, replica.first).is_some(),
+        facts.index.nodes().verdict(&replica.first.node_name) == Some(Verdict::CutOff),
         pod.deletion_cost,
         Reverse(neighbours.get(&pod.node_name).copied().unwrap_or(0)),
         // Pods that have been ready for a shorter time are deleted first.

@@ -19,9 +19,16 @@ use crate::pod::Pod;
 use crate::triggers::owner;
 use crate::{placement, read};
 
+/// From when a pod gets a stand-in; `None` if it gets none, or its node is neither dead nor cut off.
+pub(crate) fn stand_in_time(facts: &Facts<'_>, pod: &Pod<'_>) -> Option<Timestamp> {
+    let (_, since) = facts.index.nodes().get(&pod.node_name)?.verdict?;
+    let tolerated_until = replaceable_from(facts, pod.object, since)?;
+    Some(facts.evidence(&pod.node_name)?.stand_in_time()?.max(tolerated_until))
+}
+
 /// From when a pod may be replaced whose node has been dead or cut off `since`: at once, or when a toleration of the
 /// user's own ends. `None` if it may not run twice, or tolerates that forever.
-pub(crate) fn replaceable_from(facts: &Facts<'_>, object: &Object, since: Timestamp) -> Option<Timestamp> {
+fn replaceable_from(facts: &Facts<'_>, object: &Object, since: Timestamp) -> Option<Timestamp> {
     // The pod may not have been marked yet.
     let set = owner(facts.view, object, Kind::ReplicaSet).filter(|set| !is_single_instance(facts, set))?;
     let spec = read::typed::<core::Pod>(object).filter(may_run_twice)?.spec?;

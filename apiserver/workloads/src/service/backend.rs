@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use litek8s_liveness::Verdict;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
 use super::Family;
-use crate::nodes::Verdict;
+use crate::nodes::Health;
 use crate::pod::{Pod, Summary};
 
 /// A pod that has an address and has not ended.
@@ -17,7 +18,7 @@ pub(crate) struct Backend<'a> {
     pub(crate) object: &'a Arc<Object>,
     pod: Pod<'a>,
     is_ready: bool,
-    /// Whether it was ready when its node was cut off, and nothing newer is known.
+    /// Whether it was ready when its node was found dead or cut off, and nothing newer is known.
     pub(crate) is_cut_off: bool,
 }
 
@@ -35,13 +36,15 @@ pub(super) fn fall_back_to_cut_off(backends: &mut [Backend<'_>]) {
 }
 
 impl<'a> Backend<'a> {
-    /// The `verdict` on the pod's node counts at once, before the status of each pod has been written.
-    pub(crate) fn new(pod: Pod<'a>, verdict: Option<Verdict>) -> Option<Self> {
-        let (is_ready, was_ready) = match verdict {
-            Some(Verdict::Dead) => (false, false),
-            Some(Verdict::CutOff) => (false, pod.is_ready() || pod.was_ready_at_cut_off),
-            Some(Verdict::Reachable) => (pod.is_ready(), pod.was_ready_at_cut_off),
-            Some(Verdict::Unknown) | None => (pod.is_ready(), false),
+    /// The verdict on the pod's `node` counts at once, long before the status of the pod changes.
+    pub(crate) fn new(pod: Pod<'a>, node: Option<&Health>) -> Option<Self> {
+        let (is_ready, was_ready) = match node.filter(|node| node.verdict.is_some()) {
+            Some(node) if node.is_lost() => (false, false),
+            Some(node) if node.is_unreachable() => (false, pod.is_ready() || pod.was_ready_at_cut_off),
+            Some(node) if node.is_ready() || node.verdict_since(Verdict::Reachable).is_some() => {
+                (pod.is_ready(), pod.was_ready_at_cut_off)
+            }
+            Some(_) | None => (pod.is_ready(), false),
         };
         let is_cut_off = was_ready && pod.is_active();
         is_backend(&pod).then_some(Self { object: pod.object, pod, is_ready, is_cut_off })

@@ -1,6 +1,9 @@
-//! What becomes of the pods of a home that is cut off, and of a node that is dead.
+//! What becomes of the pods of a home that is cut off, and of a node that is dead or only seems so.
 
-use anyhow::{Result, ensure};
+use std::io::{Write, read_to_string};
+use std::net::TcpStream;
+
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, within};
 use litek8s_lab::Role;
 use serde_json::json;
@@ -12,6 +15,8 @@ use super::{
 const VERDICTS: &str = r#"{.items[*].status.conditions[?(@.type=="litek8s.dev/Reachable")].reason}"#;
 const READY_ENDPOINTS: &str = "{.items[*].endpoints[?(@.conditions.ready==true)].nodeName}";
 const CUT_OFF_ENDPOINTS: &str = r"{.items[*].metadata.annotations.litek8s\.dev/cut-off-endpoints}";
+const STAND_INS: &str = r"{.items[*].metadata.annotations.litek8s\.dev/stand-in-for}";
+const READY_SINCE: &str = r#"{.items[*].status.conditions[?(@.type=="Ready")].lastTransitionTime}"#;
 /// Differs after any eviction, replacement or restart.
 const CONTAINERS: &str = "{range .items[*]}{.metadata.name} {.metadata.deletionTimestamp} \
     {.status.containerStatuses[*].containerID} {end}";
@@ -77,12 +82,39 @@ async fn a_cut_off_home_keeps_its_pods_and_a_dead_node_loses_them() -> Result<()
 
     cluster.lab.power_off(&NODE_1).await?;
     await_value(&cluster, HOME_NODES, VERDICTS, "Dead LeaseRenewed")?;
-    await_value(&cluster, SLICES, "{.items[*].endpoints[*].nodeName}", "server")?;
+    await_value(&cluster, SLICES, READY_ENDPOINTS, "server")?;
     await_served(&cluster.lab.namespace(&CLOUD)?, &address)?;
     ensure!(read(&cluster, "events -A", "{.items[*].reason}")?.contains("NodeDead"));
     ensure!(read(&cluster, "pod db-0", "{.spec.nodeName}")? == "node-1");
     cluster.kubectl.ok(&["taint", "node", "node-1", "node.kubernetes.io/out-of-service:NoExecute"])?;
     await_value(&cluster, "pod db-0", "{.spec.nodeName}", "server")?;
+    await_value(&cluster, SLICES, "{.items[*].endpoints[*].nodeName}", "server")?;
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn a_node_that_returns_keeps_its_pods_and_their_connections() -> Result<()> {
+    let cluster = home_and_cloud("falsealarm").await?;
+    deploy(&cluster)?;
+    let (cloud, address) = (cluster.lab.namespace(&CLOUD)?, service(&cluster, "web", "web", json!({}))?);
+    await_served(&cloud, &address)?;
+    let (original, containers) = (get(&cloud, &address)?, read(&cluster, "pods", CONTAINERS)?);
+    let transitions = || read(&cluster, "node/node-1 pod/db-0", READY_SINCE);
+    let (ready_since, target) = (transitions()?, format!("{address}:80").parse()?);
+    let mut open = cloud.run(|| TcpStream::connect_timeout(&target, START_TIMEOUT))??;
+
+    let cable = cluster.lab.topology().cables().into_iter().find(|cable| cable.member == NODE_1);
+    let cable = cable.context("node-1 has no cable")?;
+    cluster.lab.cut(&cable).await?;
+    await_value(&cluster, "pods", STAND_INS, &original)?;
+    cluster.lab.heal(&cable).await?;
+
+    open.set_read_timeout(Some(START_TIMEOUT))?;
+    open.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+    ensure!(read_to_string(open)?.contains(&original));
+    await_value(&cluster, "pods", CONTAINERS, &containers)?;
+    await_value(&cluster, SLICES, READY_ENDPOINTS, "node-1")?;
+    ensure!(transitions()? == ready_since, "the node or its database was not ready for a time");
     cluster.passed()
 }
 

@@ -1,7 +1,7 @@
 //! Nodes in sites for the controllers' harness: agents that renew their Leases and report, kubelets, and a scheduler.
 //! A node's LAN is the first letter of its name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use litek8s_machinery::object::{condition, metadata};
 use litek8s_podspec::failover::{
@@ -37,6 +37,10 @@ pub(super) struct Sites {
     pub(super) room: Vec<&'static str>,
     /// Pairs of a node and a peer that it reaches whatever the peer's state.
     pub(super) reaches: Vec<(&'static str, &'static str)>,
+    /// The nodes on which pods do not become ready yet.
+    pub(super) starting: Vec<&'static str>,
+    /// The nodes whose kubelet is retrying its heartbeat.
+    reconnecting: BTreeSet<&'static str>,
     started: u8,
 }
 
@@ -53,7 +57,15 @@ impl Sites {
         }
         world.add(Kind::Service, "web", service(json!([{"port": 80}])));
         let states = nodes.iter().map(|name| (*name, State::Up)).collect();
-        let mut sites = Self { world, states, room: nodes.to_vec(), reaches: Vec::new(), started: 0 };
+        let mut sites = Self {
+            world,
+            states,
+            room: nodes.to_vec(),
+            reaches: Vec::new(),
+            starting: Vec::new(),
+            reconnecting: BTreeSet::new(),
+            started: 0,
+        };
         sites.run(10);
         sites
     }
@@ -67,6 +79,9 @@ impl Sites {
     }
 
     pub(super) fn set(&mut self, nodes: &[&'static str], state: State, seconds: i64) {
+        if state == State::Up {
+            self.reconnecting.extend(nodes);
+        }
         self.states.extend(nodes.iter().map(|name| (*name, state)));
         self.run(seconds);
     }
@@ -123,7 +138,7 @@ impl Sites {
             self.world
                 .edit_in("", Kind::Node, node, |node| condition::put(&mut node["status"], ready.clone()));
         }
-        if !is_ready || self.world.now.as_second() % 10 == 0 {
+        if self.reconnecting.remove(node) || !is_ready || self.world.now.as_second() % 10 == 0 {
             self.world.edit_in("kube-node-lease", Kind::Lease, node, |lease| {
                 lease["spec"]["renewTime"] = json!(now)
             });
@@ -132,7 +147,7 @@ impl Sites {
             let name = metadata::text(pod, "name");
             if metadata::is_deleting(pod) {
                 self.world.gone(Kind::Pod, name);
-            } else if !condition::is_true(pod, "Ready") {
+            } else if !condition::is_true(pod, "Ready") && !self.starting.contains(&node) {
                 self.world.edit(Kind::Pod, name, |pod| condition::put(&mut pod["status"], ready.clone()));
             }
         }

@@ -11,18 +11,20 @@
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
-use litek8s_machinery::time::after;
 
-use super::reports::{OVERDUE, Report, Reporter};
-use super::{Health, Nodes, Verdict};
-use crate::service::ZONE;
+use crate::observer::{Observer, Reporter};
+use crate::report::Report;
+use crate::timeouts::after;
+use crate::verdict::Verdict;
 
-/// For how long a node is dead before its pods are replaced, so that a link that flaps evicts nothing.
-pub(crate) const REPLACEMENT_DELAY: SignedDuration = SignedDuration::from_secs(5);
+/// For how long a node is dead before its pods get stand-ins.
+const DEAD_DELAY: SignedDuration = SignedDuration::from_secs(5);
+/// The same for a cut-off site of several nodes, which has more likely lost its line than its machines.
+const SITE_DELAY: SignedDuration = SignedDuration::from_secs(10);
+/// How often stand-ins are considered while the reports do not confirm the verdict.
+const CONFIRMATION_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 /// How much later than the first node of a site the others may return, and a kubelet later than its Lease.
-pub(crate) const RETURN_GRACE: SignedDuration = SignedDuration::from_secs(60);
-/// For how long a site is silent before it is cut off, if a witness renewed its own Lease all that time.
-const CUT_OFF_TIMEOUT: SignedDuration = SignedDuration::from_secs(6);
+pub const RETURN_GRACE: SignedDuration = SignedDuration::from_secs(60);
 /// Nodes whose last renewals are this close have failed at once.
 const SIMULTANEOUS: SignedDuration = SignedDuration::from_secs(10);
 /// For how long a witness reaches a dead node before that counts. After a boot, its Lease follows sooner.
@@ -32,10 +34,9 @@ const INTERVAL: SignedDuration = SignedDuration::from_secs(1);
 const SLOW_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 /// What is known about one node at one time.
-pub(crate) struct Evidence<'a> {
-    nodes: &'a Nodes,
+pub struct Evidence<'a> {
+    observer: &'a Observer,
     name: &'a str,
-    node: &'a Health,
     own: &'a Reporter,
     now: Timestamp,
 }
@@ -48,12 +49,12 @@ struct Witness<'a> {
 
 impl<'a> Evidence<'a> {
     /// `None` if the Node does not exist.
-    pub(crate) fn about(nodes: &'a Nodes, name: &'a str, now: Timestamp) -> Option<Self> {
-        Some(Self { nodes, name, node: nodes.get(name)?, own: nodes.reporters.get(name)?, now })
+    pub fn about(observer: &'a Observer, name: &'a str, now: Timestamp) -> Option<Self> {
+        Some(Self { observer, name, own: observer.reporters.get(name)?, now })
     }
 
     /// The verdict that the node should have. `grace` is `--node-monitor-grace-period`.
-    pub(crate) fn verdict(&self, grace: SignedDuration) -> Option<Verdict> {
+    pub fn verdict(&self, grace: SignedDuration) -> Option<Verdict> {
         let found = || {
             if self.is_dead() {
                 Some(Verdict::Dead)
@@ -61,7 +62,7 @@ impl<'a> Evidence<'a> {
                 self.is_cut_off(grace).then_some(Verdict::CutOff)
             }
         };
-        let Some((stored, since)) = self.node.verdict else { return found() };
+        let Some((stored, since)) = self.own.verdict else { return found() };
         let has_renewed = self.own.renewed().is_some_and(|at| at >= since) || self.renewing_until().is_some();
         Some(match stored {
             Verdict::Dead | Verdict::CutOff | Verdict::Unknown if has_renewed => Verdict::Reachable,
@@ -77,51 +78,72 @@ impl<'a> Evidence<'a> {
     }
 
     /// When the verdict may change although no report does.
-    pub(crate) fn next_check(&self, grace: SignedDuration) -> Option<Timestamp> {
-        let silence = self.silence();
+    pub fn next_check(&self, grace: SignedDuration) -> Option<Timestamp> {
+        let (silence, overdue) = (self.silence(), self.own.timeouts().overdue());
         if !self.own.has_reported() {
-            self.node.verdict.map(|_| after(self.now, SLOW_INTERVAL))
-        } else if silence < OVERDUE {
-            Some(after(self.own.silent_since(), if self.is_suspected() { OVERDUE } else { grace / 2 }))
+            self.own.verdict.map(|_| after(self.now, SLOW_INTERVAL))
+        } else if silence < overdue {
+            Some(after(
+                self.own.silent_since(),
+                if self.is_suspected() { overdue } else { overdue.max(grace / 2) },
+            ))
         } else {
             Some(after(self.now, if silence < RETURN_GRACE { INTERVAL } else { SLOW_INTERVAL }))
         }
     }
 
-    /// Whether the node has been dead for [`REPLACEMENT_DELAY`], and the reports still say so.
-    pub(crate) fn is_confirmed_dead(&self) -> bool {
-        let since = self.node.verdict_since(Verdict::Dead);
-        since.is_some_and(|since| self.age(since) >= REPLACEMENT_DELAY) && self.is_dead()
+    /// From when the node's pods get stand-ins: later on a line that has been slow or flapping, and only while the
+    /// reports confirm the stored verdict. `None` unless that is dead or cut off.
+    pub fn stand_in_time(&self) -> Option<Timestamp> {
+        let (verdict, since) = self.own.verdict?;
+        let (delay, is_confirmed) = match verdict {
+            Verdict::Dead => (DEAD_DELAY, self.is_dead()),
+            // A node without neighbours is never found dead, so this may be its death.
+            Verdict::CutOff if self.site().len() == 1 => (SignedDuration::ZERO, self.is_missing()),
+            Verdict::CutOff => (SITE_DELAY, self.is_missing()),
+            Verdict::Reachable | Verdict::Unknown => return None,
+        };
+        let due = after(since, (delay + self.own.timeouts().extension).max(self.own.renewals.hold_down()));
+        Some(if is_confirmed { due } else { due.max(after(self.now, CONFIRMATION_INTERVAL)) })
+    }
+
+    /// The nodes that the stored verdict is about: a dead node itself, or the site of one that is cut off.
+    pub fn failure_domain(&self) -> Vec<&'a str> {
+        match self.own.verdict {
+            Some((Verdict::Dead, _)) => vec![self.name],
+            Some((Verdict::CutOff, _)) => self.site(),
+            Some((Verdict::Reachable | Verdict::Unknown, _)) | None => Vec::new(),
+        }
     }
 
     /// If the node has just renewed a Lease, the time at which that is overdue.
-    pub(crate) fn renewing_until(&self) -> Option<Timestamp> {
-        self.own.renewed().map(|at| after(at, OVERDUE)).filter(|end| *end > self.now)
+    pub fn renewing_until(&self) -> Option<Timestamp> {
+        self.own.renewed().map(|at| after(at, self.own.timeouts().overdue())).filter(|end| *end > self.now)
     }
 
     /// Whether every witness reaches the node.
-    pub(crate) fn is_reached_by_all(&self) -> bool {
+    pub fn is_reached_by_all(&self) -> bool {
         self.witnesses().all(|witness| !witness.report.unreachable.contains(self.name))
     }
 
     /// Whether the last report of any agent, live or not, lists the node as unreachable.
     fn is_suspected(&self) -> bool {
-        let mut reports = self.nodes.reporters.values().filter_map(|other| other.report.as_ref());
+        let mut reports = self.observer.reporters.values().filter_map(|other| other.report.as_ref());
         reports.any(|report| report.unreachable.contains(self.name))
     }
 
     /// The nodes of its site, itself included. Zones decide between nodes that both have one, and else the LAN.
-    pub(crate) fn site(&self) -> Vec<&'a str> {
+    fn site(&self) -> Vec<&'a str> {
         let lan = self.lan();
         let is_member = |other: &&str| {
             *other == self.name || self.shares_zone(other).unwrap_or_else(|| lan.contains(*other))
         };
-        self.nodes.names().map(|name| &**name).filter(is_member).collect()
+        self.observer.reporters.keys().map(|name| &**name).filter(is_member).collect()
     }
 
     /// The nodes of its LAN. An agent lists only some of a large one, and a peer that it lists may not list it.
     fn lan(&self) -> BTreeSet<&'a str> {
-        let reporters = &self.nodes.reporters;
+        let reporters = &self.observer.reporters;
         let listing = reporters.iter().filter(|(_, other)| other.lan_peers().any(|peer| peer == self.name));
         let mut pending: Vec<&str> = listing.map(|(name, _)| &**name).chain([self.name]).collect();
         let mut lan = BTreeSet::new();
@@ -133,6 +155,11 @@ impl<'a> Evidence<'a> {
         lan
     }
 
+    /// Whether its Lease is overdue and no witness reaches it.
+    fn is_missing(&self) -> bool {
+        self.silence() >= self.own.timeouts().overdue() && !self.is_reached(self.name)
+    }
+
     fn is_dead(&self) -> bool {
         let finds_absent = |witness: Witness<'_>| {
             witness.report.absent.contains(self.name)
@@ -140,8 +167,7 @@ impl<'a> Evidence<'a> {
                 && self.shares_zone(witness.name) != Some(false)
         };
         self.own.has_reported()
-            && self.silence() >= OVERDUE
-            && !self.is_reached(self.name)
+            && self.is_missing()
             && self.witnesses().any(finds_absent)
             && !self.have_most_vanished()
     }
@@ -149,15 +175,15 @@ impl<'a> Evidence<'a> {
     /// Whether most nodes became absent together with this one. A switch is then the likelier cause.
     fn have_most_vanished(&self) -> bool {
         let witnesses: Vec<Witness<'_>> = self.witnesses().collect();
-        let vanished = self.nodes.reporters.iter().filter(|(name, other)| {
+        let vanished = self.observer.reporters.iter().filter(|(name, other)| {
             other.silent_since().duration_since(self.own.silent_since()).abs() < SIMULTANEOUS
                 && witnesses.iter().any(|witness| witness.report.absent.contains(*name))
         });
-        vanished.count() * 2 > self.nodes.nodes.len()
+        vanished.count() * 2 > self.observer.reporters.len()
     }
 
     fn is_cut_off(&self, grace: SignedDuration) -> bool {
-        if !self.own.has_reported() || self.silence() < CUT_OFF_TIMEOUT {
+        if !self.own.has_reported() || self.silence() < self.own.timeouts().expiry() {
             return false;
         }
         let witnessed_since = self.witnesses().map(|witness| witness.leases.live_since).min();
@@ -165,19 +191,19 @@ impl<'a> Evidence<'a> {
             let since = member.silent_since();
             // Otherwise the silence may be this server's own, or that between two of a kubelet's rarer heartbeats.
             let is_witnessed = member.is_live(since) && witnessed_since.is_some_and(|start| start <= since);
-            self.age(since) >= if is_witnessed { CUT_OFF_TIMEOUT } else { grace / 2 }
+            self.age(since) >= if is_witnessed { member.timeouts().expiry() } else { grace / 2 }
         };
         if !is_silent(self.own) || self.is_reached(self.name) {
             return false;
         }
         let site = self.site();
-        let members = || site.iter().filter_map(|name| Some((*name, self.nodes.reporters.get(*name)?)));
+        let members = || site.iter().filter_map(|name| Some((*name, self.observer.reporters.get(*name)?)));
         members().all(|(_, member)| is_silent(member))
             && members().all(|(name, member)| !member.has_reported() || !self.is_reached(name))
     }
 
     fn has_site_returned(&self) -> bool {
-        let mut members = self.site().into_iter().filter_map(|name| self.nodes.reporters.get(name));
+        let mut members = self.site().into_iter().filter_map(|name| self.observer.reporters.get(name));
         members.any(|member| member.is_live(self.now) && self.age(member.live_since) >= RETURN_GRACE)
     }
 
@@ -193,16 +219,14 @@ impl<'a> Evidence<'a> {
     }
 
     fn witnesses(&self) -> impl Iterator<Item = Witness<'a>> {
-        let live = self.nodes.reporters.iter().filter(|(_, leases)| leases.is_live(self.now));
+        let live = self.observer.reporters.iter().filter(|(_, leases)| leases.is_live(self.now));
         live.filter_map(|(name, leases)| Some(Witness { name, leases, report: leases.report.as_ref()? }))
             .filter(|witness| witness.name != self.name)
     }
 
     /// `None` unless both nodes have a zone.
     fn shares_zone(&self, other: &str) -> Option<bool> {
-        let other = self.nodes.get(other)?;
-        let has_zone = |node: &Health| node.placement.label(ZONE).is_some_and(|zone| !zone.is_empty());
-        (has_zone(self.node) && has_zone(other)).then(|| self.node.zone == other.zone)
+        Some(self.own.zone.as_ref()? == self.observer.reporters.get(other)?.zone.as_ref()?)
     }
 
     fn silence(&self) -> SignedDuration {

@@ -1,0 +1,28 @@
+//! Whether a node is alive. It reads no clock and writes nothing: times are arguments.
+//!
+//! Every agent renews a Lease, in which it reports on its peers. Most silences end by themselves, so the evidence that
+//! an action needs depends on the cost of being wrong:
+//!
+//! | to | ask |
+//! | --- | --- |
+//! | describe a node, from one list of the Leases | [`snapshot::judge`] |
+//! | lead traffic and new pods past it | [`Evidence::verdict`] |
+//! | move its VIPs | [`monitors::judge`] |
+//! | start stand-ins for its pods | [`Evidence::stand_in_time`] |
+//!
+//! All of them count with the node's [`Timeouts`]. None allows what cannot be undone: that waits for the grace period
+//! of Kubernetes.
+
+mod evidence;
+pub mod monitors;
+mod observer;
+mod report;
+pub mod snapshot;
+mod timeouts;
+mod verdict;
+
+pub use evidence::{Evidence, RETURN_GRACE};
+pub use observer::Observer;
+pub use report::AgentLease;
+pub use timeouts::{RENEW_INTERVAL, Renewals, Timeouts};
+pub use verdict::Verdict;
