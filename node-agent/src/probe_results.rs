@@ -1,11 +1,12 @@
-//! The channels by which the mesh and the VIPs feed the node's view of reachability, and by which its report reaches the
-//! agent's Lease.
+//! The channels by which the mesh and the VIPs feed the node's view of reachability, and by which the heartbeat gets
+//! the reports for the agent's Lease and tells of the servers' silence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use litek8s_plan::mesh::{Locality, PeerReach};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The mesh's results by node; `None` without a mesh, and until it knows its peers.
 pub(crate) type MeshProbes = Option<BTreeMap<String, MeshProbe>>;
@@ -46,12 +47,28 @@ pub(crate) struct MonitoredNode {
     pub(crate) address: Option<IpAddr>,
 }
 
+/// The result of monitoring the other nodes' VIPs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Sight {
+    /// The nodes that do not answer.
+    pub(crate) unreachable: BTreeSet<String>,
+    /// Those of them that have just been found absent.
+    pub(crate) absent: BTreeSet<String>,
+    /// Whether no host answers at all.
+    pub(crate) alone: bool,
+}
+
 /// Each channel has one writer. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProbeResults {
     pub(crate) mesh: watch::Sender<MeshProbes>,
     pub(crate) vips: watch::Sender<VipProbes>,
     pub(crate) report: watch::Sender<LeaseReport>,
+    pub(crate) sight: watch::Sender<Sight>,
+    /// What the VIPs and gateways report about this node.
+    pub(crate) vip_report: watch::Sender<LeaseReport>,
+    /// The time of the servers' last answer. It is sent once in a session, when they count as silent.
+    pub(crate) servers_silent: watch::Sender<Option<Instant>>,
 }
 
 /// Wakes the receivers only if the value differs. Returns whether it did.

@@ -1,16 +1,20 @@
-//! The component that publishes the node's one view of which other nodes it reaches. It never uses the API.
+//! The component that publishes the node's one view of which other nodes it reaches, and sends its heartbeat. The view
+//! never depends on the API.
 //!
 //! ```text
 //! the mesh's probes ─┐             ┌─► the view: proxy, DNS, gateways, VIPs
-//! the VIP monitors ──┼─► tracker ──┼─► annotations of the agent's Lease
+//! the VIP monitors ──┼─► tracker ──┼─► heartbeat ─► the agent's Lease
 //! ARP and NDP (lan) ─┘             └─► checkpoint, metric
 //! ```
 
+mod heartbeat;
 mod lan;
+mod lease;
 mod sockets;
 mod tracker;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
+use litek8s_client::Client;
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::metrics::{GaugeFamily, Gauges};
 use litek8s_reachability::{PeerState, Reachability};
@@ -21,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Options;
 use crate::component::{Component, Context, Mode};
 use crate::probe_results::{ProbeResults, send_if_changed};
+use lease::AgentLease;
 use sockets::Sockets;
 use tracker::{Saved, Tracker, VERSION};
 
@@ -33,6 +38,8 @@ pub(crate) struct FailureDetector {
     view: watch::Sender<Reachability>,
     checkpoint: Checkpoint,
     gauges: Gauges,
+    client: Client,
+    lease: AgentLease,
 }
 
 impl FailureDetector {
@@ -48,7 +55,10 @@ impl FailureDetector {
         let tracker = Tracker::new(context.client.node_name(), in_mesh, saved, Instant::now());
         let gauges = Gauges::default();
         gauges.register(&context.metrics);
-        let detector = Self { tracker, probes: context.probes.clone(), view, checkpoint, gauges };
+        let client = context.client.clone();
+        let lease = AgentLease::new(&context.options.agent_namespace, client.node_name());
+        let detector =
+            Self { tracker, probes: context.probes.clone(), view, checkpoint, gauges, client, lease };
         detector.publish();
         detector
     }
@@ -124,7 +134,8 @@ impl Component for FailureDetector {
             let checkpoint = self.checkpoint.clone();
             let (saved_tx, saved_rx) = watch::channel(self.tracker.saved());
             let save = checkpoint.run(saved_rx, |saved| saved.neighbours.clone(), &shutdown);
-            tokio::join!(shutdown.run_until_cancelled(self.track(saved_tx)), save);
+            let heartbeat = heartbeat::run(self.client.clone(), self.lease.clone(), self.probes.clone());
+            tokio::join!(shutdown.run_until_cancelled(join(self.track(saved_tx), heartbeat)), save);
             Ok(())
         })
     }

@@ -122,7 +122,6 @@ impl Vips {
         let (metrics, synced) = (AgentMetrics::new(&context.metrics), CancellationToken::new());
         let (events_tx, events) = mpsc::channel(EVENTS);
         let (patches_tx, patches_rx) = mpsc::channel(PATCHES);
-        let (lease_tx, lease_rx) = watch::channel(fitness::Says::new());
         let (questions_tx, questions_rx) = mpsc::channel(QUESTIONS);
         let (ours_tx, ours_rx) = watch::channel(detect::Ours::new());
         let mut inputs =
@@ -135,12 +134,10 @@ impl Vips {
         inputs.push(forward(context.reachability.clone(), Event::Reachability, events_tx.clone()).boxed());
         let api = Api {
             client: client.clone(),
-            lease_namespace: options.agent_namespace.clone(),
             probes: context.probes.clone(),
             prober: Arc::new(Prober::open(&Netns::current()?)?),
             events: events_tx.clone(),
             patches: patches_rx.into(),
-            lease: lease_rx,
             metrics: metrics.clone(),
         };
         inputs.push(api.run().boxed());
@@ -155,7 +152,7 @@ impl Vips {
             metrics,
             synced,
             outgoing: patches_tx,
-            says: lease_tx,
+            says: context.probes.vip_report.clone(),
             over_mesh,
             client_gateways: watch::Sender::new(client_gateways),
             questions: questions_tx,

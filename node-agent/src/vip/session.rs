@@ -1,4 +1,4 @@
-//! What the VIPs do in each session with the API: they forward watches, renew the agent's Lease, and write status
+//! What the VIPs do in each session with the API: they forward watches, pass on the API's silence, and write status
 //! patches. The task that configures the kernel continues without a session, and so does the monitoring of other nodes:
 //! a node may die together with the API server in use.
 
@@ -11,9 +11,8 @@ use std::sync::Arc;
 use litek8s_client::{Client, Session};
 use litek8s_kernel::Prober;
 use serde_json::Value;
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{Mutex, mpsc};
 
-use super::fitness::Says;
 use super::metrics::AgentMetrics;
 use super::owner::Event;
 use crate::probe_results::ProbeResults;
@@ -34,15 +33,11 @@ pub(crate) struct StatusPatch {
 /// The connection between the owner and the API.
 pub(super) struct Api {
     pub(super) client: Client,
-    /// The namespace of the agents' own Leases.
-    pub(super) lease_namespace: String,
     pub(super) probes: ProbeResults,
     pub(super) prober: Arc<Prober>,
     pub(super) events: mpsc::Sender<Event>,
     /// Read by one session after the other.
     pub(super) patches: Mutex<mpsc::Receiver<StatusPatch>>,
-    /// The content of the agent's Lease.
-    pub(super) lease: watch::Receiver<Says>,
     pub(super) metrics: AgentMetrics,
 }
 
@@ -58,32 +53,24 @@ impl Api {
             }
         };
         let (news, news_rx) = mpsc::channel(NEWS);
-        let (sight_tx, sight) = watch::channel(vigil::Sight::default());
         let (node, prober) = (self.client.node_name().to_owned(), self.prober.clone());
         let monitor = vigil::watch_over(
             node,
             news_rx,
             prober,
-            sight_tx,
+            self.probes.sight.clone(),
             self.probes.vips.clone(),
             self.events.clone(),
             self.metrics.clone(),
         );
-        let sessions =
-            self.client.each_session(|session| self.session(session, &watches, &news, sight.clone()));
+        let sessions = self.client.each_session(|session| self.session(session, &watches, &news));
         tokio::join!(sessions, monitor, export);
     }
 
     /// One session. Its parts share a task, so none of them outlives it and sends what is older than the next list.
     /// When it returns, the next session lists all objects again.
-    async fn session(
-        &self,
-        session: Session,
-        watches: &Watches,
-        news: &mpsc::Sender<News>,
-        sight: watch::Receiver<vigil::Sight>,
-    ) {
-        let events = &self.events;
+    async fn session(&self, session: Session, watches: &Watches, news: &mpsc::Sender<News>) {
+        let (events, mut silent) = (&self.events, self.probes.servers_silent.subscribe());
         // The owner has to know the servers before any gateway that may cover their addresses.
         let mut servers = session.server_addresses();
         let addresses = servers.borrow_and_update().clone();
@@ -94,20 +81,23 @@ impl Api {
                 let _ = events.send(Event::ApiServers(addresses)).await;
             }
         };
-        let lease = vigil::LeaseKeeper {
-            client: session.kube(),
-            node: self.client.node_name().to_owned(),
-            namespace: self.lease_namespace.clone(),
-            sight,
-            says: self.lease.clone(),
-            peers: self.probes.report.subscribe(),
+        // The heartbeat ends the session when the API answers again.
+        let report_silence = async {
+            while silent.changed().await.is_ok() {
+                let Some(since) = *silent.borrow_and_update() else { continue };
+                let _ = events.send(Event::Silent(since)).await;
+                let is_isolated = self.probes.sight.subscribe().wait_for(|sight| sight.alone).await.is_ok();
+                if is_isolated {
+                    let _ = events.send(Event::CutOff).await;
+                }
+            }
         };
         let writer = writer::Writer { client: session.kube(), events: events.clone() };
         let mut patches = self.patches.lock().await;
         tokio::select! {
             () = learn_servers => {}
             () = watches.forward(events, news) => {}
-            () = lease.keep(events.clone(), self.client.diagnostics()) => tracing::info!("the API answers again; relisting all objects"),
+            () = report_silence => {}
             () = writer.run(&mut patches) => {}
         }
     }

@@ -1,0 +1,172 @@
+//! The node's heartbeat: renews the agent's Lease every two seconds, and at once when its reports change.
+//!
+//! A renewal that times out is repeated but not cancelled. If its answer still comes, the line is only slow: the latest
+//! renewal is then waited for, and its round trip corrects the timeouts. That of the late one would not do, because it
+//! may have waited for the end of an outage.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use litek8s_client::Client;
+use litek8s_client::diagnostics::Diagnostics;
+use litek8s_crds::names;
+use litek8s_liveness::{RENEW_INTERVAL, Timeouts};
+use litek8s_reconcile::rtt::RttEstimator;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::lease::AgentLease;
+use crate::probe_results::{LeaseReport, ProbeResults, Sight};
+
+const INTERVAL: Duration = RENEW_INTERVAL.unsigned_abs();
+/// The pause after a failed renewal.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The bounds of the time after which a renewal is repeated. After the latter it is cancelled.
+const MIN_TIMEOUT: Duration = Duration::from_millis(1500);
+const MAX_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, thiserror::Error)]
+enum RenewError {
+    #[error(transparent)]
+    Api(Box<kube::Error>),
+    #[error("no answer in time")]
+    Timeout,
+}
+
+/// Renews the Lease in one session after the other; never returns.
+pub(super) async fn run(client: Client, lease: AgentLease, probes: ProbeResults) {
+    let (rtt, lease, probes, diagnostics) =
+        (&Mutex::new(RttEstimator::default()), &lease, &probes, client.diagnostics());
+    let sessions = client.each_session(|session| async move {
+        let (kube, mut rtt) = (session.kube(), rtt.lock().await);
+        Heartbeat::new(&kube, lease, probes, &mut rtt).run(diagnostics).await;
+        tracing::info!("the API answers again; relisting all objects");
+    });
+    sessions.await;
+}
+
+/// The heartbeat of one session.
+struct Heartbeat<'a> {
+    client: &'a kube::Client,
+    lease: &'a AgentLease,
+    probes: &'a ProbeResults,
+    rtt: &'a mut RttEstimator,
+    sight: watch::Receiver<Sight>,
+    vips: watch::Receiver<LeaseReport>,
+    peers: watch::Receiver<LeaseReport>,
+    /// The renewals that have timed out, and may still be answered.
+    late: FuturesUnordered<BoxFuture<'a, Result<bool, RenewError>>>,
+}
+
+impl<'a> Heartbeat<'a> {
+    fn new(
+        client: &'a kube::Client,
+        lease: &'a AgentLease,
+        probes: &'a ProbeResults,
+        rtt: &'a mut RttEstimator,
+    ) -> Self {
+        let (sight, vips, peers) =
+            (probes.sight.subscribe(), probes.vip_report.subscribe(), probes.report.subscribe());
+        Self { client, lease, probes, rtt, sight, vips, peers, late: FuturesUnordered::new() }
+    }
+
+    /// Returns when the API answers again after a silence, because all objects then have to be listed again.
+    async fn run(mut self, diagnostics: &Diagnostics) {
+        let (mut answered, mut is_failing, mut is_silent) = (Instant::now(), false, false);
+        loop {
+            let (report, probes) = (self.report(), self.probes);
+            let result = tokio::select! {
+                biased;
+                // The first renewal after an outage must have every takeover, or the controller places those VIPs again.
+                () = takeovers_changed(probes, &report), if is_failing => None,
+                result = self.renew(report.clone()) => Some(result),
+            };
+            match result {
+                None => self.late.clear(),
+                Some(Ok(has_node)) => {
+                    diagnostics.record_server_contact();
+                    if is_silent {
+                        return;
+                    }
+                    self.late.clear();
+                    (answered, is_failing) = (Instant::now(), false);
+                    self.wait(has_node).await;
+                }
+                Some(Err(error)) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(%error, "failed to renew the agent's Lease, retrying");
+                    }
+                    if !is_silent && answered.elapsed() > INTERVAL + 2 * self.timeout() {
+                        is_silent = true;
+                        probes.servers_silent.send_replace(Some(answered));
+                    }
+                    if timeout(RETRY_INTERVAL, takeovers_changed(probes, &report)).await.is_ok() {
+                        self.late.clear();
+                    }
+                }
+            }
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.rtt.timeout(MIN_TIMEOUT, MAX_TIMEOUT)
+    }
+
+    /// The annotations that the Lease should have.
+    fn report(&mut self) -> LeaseReport {
+        let list = |nodes: &BTreeSet<String>| nodes.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+        let mut report = self.vips.borrow_and_update().clone();
+        report.extend(self.peers.borrow_and_update().clone());
+        let sight = self.sight.borrow_and_update();
+        report.insert(names::ANNOTATION_UNREACHABLE, list(&sight.unreachable));
+        report.insert(names::ANNOTATION_ABSENT, list(&sight.absent));
+        report
+    }
+
+    /// Sends one renewal. Returns false if the Node does not exist yet.
+    async fn renew(&mut self, report: LeaseReport) -> Result<bool, RenewError> {
+        let request = self.lease.renew(self.client, report, Timeouts::of_line(self.rtt));
+        let mut renewal = async move {
+            let response = timeout(MAX_TIMEOUT, request).await.map_err(|_| RenewError::Timeout)?;
+            response.map_err(|error| RenewError::Api(Box::new(error)))
+        }
+        .boxed();
+        let (sent, mut is_slow) = (Instant::now(), false);
+        let deadline = sent + self.timeout();
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut renewal => return result.inspect(|_| self.rtt.record(sent.elapsed().min(MAX_TIMEOUT))),
+                Some(result) = self.late.next() => is_slow |= result.is_ok(),
+                () = sleep_until(deadline), if !is_slow => break,
+            }
+        }
+        self.late.push(renewal);
+        Err(RenewError::Timeout)
+    }
+
+    /// Waits until the next renewal is due.
+    async fn wait(&mut self, has_node: bool) {
+        // A controller that has just started believes an absence only when it sees it renewed.
+        let is_urgent = !has_node || !self.sight.borrow().absent.is_empty();
+        tokio::select! {
+            () = sleep(if is_urgent { RETRY_INTERVAL } else { INTERVAL }) => {}
+            Ok(()) = self.sight.changed() => {}
+            Ok(()) = self.peers.changed() => {}
+            Ok(()) = self.vips.changed() => {}
+        }
+    }
+}
+
+/// Waits until the takeovers are no longer those of `sent`.
+async fn takeovers_changed(probes: &ProbeResults, sent: &LeaseReport) {
+    let key = names::ANNOTATION_TAKEN_OVER;
+    // The sender is borrowed, so the channel cannot close.
+    let _ = probes.vip_report.subscribe().wait_for(|report| report.get(key) != sent.get(key)).await;
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! Writes the agent's Lease. It has no timer, and retries nothing.
+
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, Client};
+use litek8s_client::FIELD_MANAGER;
+use litek8s_crds::names;
+use litek8s_liveness::Timeouts;
+use litek8s_podspec::failover;
+use serde_json::{Value, json};
+
+use crate::probe_results::LeaseReport;
+
+#[derive(Debug, Clone)]
+pub(super) struct AgentLease {
+    namespace: String,
+    node: String,
+    /// The start of this agent, by which a server tells a restart from a line that flaps.
+    acquired: Timestamp,
+}
+
+impl AgentLease {
+    pub(super) fn new(namespace: &str, node: &str) -> Self {
+        Self { namespace: namespace.to_owned(), node: node.to_owned(), acquired: Timestamp::now() }
+    }
+
+    /// Renews or creates the Lease. Returns false if the Node does not exist yet: the Lease belongs to the Node, which
+    /// is registered elsewhere.
+    pub(super) async fn renew(
+        &self,
+        client: &Client,
+        report: LeaseReport,
+        timeouts: Timeouts,
+    ) -> kube::Result<bool> {
+        let leases = Api::<Lease>::namespaced(client.clone(), &self.namespace);
+        let node = &self.node;
+        let name = format!("{}{node}", names::AGENT_LEASE_PREFIX);
+        let spec = LeaseSpec {
+            holder_identity: Some(node.clone()),
+            lease_duration_seconds: Some(timeouts.lease_duration_seconds()),
+            acquire_time: Some(MicroTime(self.acquired)),
+            renew_time: Some(MicroTime(Timestamp::now())),
+            ..LeaseSpec::default()
+        };
+        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let body = json!({"metadata": {"annotations": annotations(&report)}, "spec": spec});
+        let patched = leases.patch(&name, &params, &Patch::Merge(&body)).await;
+        if !matches!(&patched, Err(kube::Error::Api(status)) if status.code == 404) {
+            return patched.map(|_| true);
+        }
+        let Some(uid) =
+            Api::<Node>::all(client.clone()).get_metadata_opt(node).await?.map(|node| node.metadata.uid)
+        else {
+            return Ok(false);
+        };
+        let owner = OwnerReference {
+            api_version: "v1".to_owned(),
+            kind: "Node".to_owned(),
+            name: node.clone(),
+            uid: uid.unwrap_or_default(),
+            ..OwnerReference::default()
+        };
+        let metadata = ObjectMeta {
+            name: Some(name),
+            namespace: Some(self.namespace.clone()),
+            annotations: Some(report.iter().map(|(&name, text)| (name.to_owned(), text.clone())).collect()),
+            owner_references: Some(vec![owner]),
+            ..ObjectMeta::default()
+        };
+        leases.create(&PostParams::default(), &Lease { metadata, spec: Some(spec) }).await.map(|_| true)
+    }
+}
+
+/// The desired annotations. What the previous agent reported about its readiness and its peers is removed, while its
+/// other annotations stay until this agent knows better.
+fn annotations(report: &LeaseReport) -> Value {
+    let mut annotations = json!(report);
+    for name in [
+        names::ANNOTATION_AGENT_READY,
+        failover::ANNOTATION_UNREACHABLE_PEERS,
+        failover::ANNOTATION_ABSENT_PEERS,
+    ] {
+        annotations[name] = json!(report.get(name));
+    }
+    annotations
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_is_ready_when_it_says_so_itself() {
+        let mut report = LeaseReport::from([(names::ANNOTATION_UNREACHABLE, String::new())]);
+        let wanted = json!({
+            names::ANNOTATION_UNREACHABLE: "",
+            names::ANNOTATION_AGENT_READY: null,
+            failover::ANNOTATION_UNREACHABLE_PEERS: null,
+            failover::ANNOTATION_ABSENT_PEERS: null,
+        });
+        assert_eq!(annotations(&report), wanted);
+        report.insert(names::ANNOTATION_AGENT_READY, "true".to_owned());
+        assert_eq!(annotations(&report)[names::ANNOTATION_AGENT_READY], "true");
+    }
+}
