@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{NodeStatus, Taint};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{GetParams, Patch, PatchParams};
 use kube::core::Request;
+use litek8s_reconcile::rtt::RttEstimator;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,8 +30,9 @@ pub use register::Registration;
 /// The interval at which the Node is compared and the Lease is renewed: a kubelet's default.
 const INTERVAL: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
-/// The time limit of one round, so that a hanging request does not let the Lease expire.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// The bounds of one round's time limit, which grows on a slow line. A hanging request must not let the Lease expire.
+const MIN_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_TIMEOUT: Duration = Duration::from_secs(15);
 const NODES: &str = "/api/v1/nodes";
 
 /// Takes the parts of the Node's status. No method waits.
@@ -111,12 +113,15 @@ impl NodeStatusWriter {
         let mut reported = self.reported.subscribe();
         let mut node = NodeWriter { kube, name, registration, written: None };
         let (mut backoff, mut failing) = (BACKOFF, None::<Instant>);
+        let mut rounds = RttEstimator::default();
         loop {
             let wanted = reported.borrow_and_update().clone();
-            let error = match tokio::time::timeout(TIMEOUT, node.sync(&wanted)).await {
+            let (start, timeout) = (Instant::now(), rounds.timeout(MIN_TIMEOUT, MAX_TIMEOUT));
+            let error = match tokio::time::timeout(timeout, node.sync(&wanted)).await {
                 Ok(result) => result.err().map(|error| error.to_string()),
                 Err(_) => Some("no answer in time".to_owned()),
             };
+            rounds.record(start.elapsed().min(timeout));
             self.connected.send_replace(error.is_none());
             match (error, failing) {
                 (Some(error), None) => {
