@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
+use tokio::task::{block_in_place, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
 use crate::{files, journal};
@@ -38,7 +39,7 @@ pub struct Checkpoint {
     path: PathBuf,
     /// The hash of the content that this process has made durable.
     synced: Arc<Mutex<Option<u64>>>,
-    expires: bool,
+    max_downtime: Option<Duration>,
     /// Whether this process has loaded or written the file.
     in_use: Arc<AtomicBool>,
 }
@@ -46,14 +47,25 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// The file `name` in `directory`. Both are created by the first [`save`](Self::save).
     pub fn new(directory: &Path, name: &str) -> Self {
-        Self { path: directory.join(name), synced: Arc::default(), expires: false, in_use: Arc::default() }
+        Self {
+            path: directory.join(name),
+            synced: Arc::default(),
+            max_downtime: None,
+            in_use: Arc::default(),
+        }
     }
 
-    /// Makes [`load`](Self::load) fail after the machine was off for days. That is for state that permits something,
-    /// which the cluster may have forbidden since. [`run`](Self::run) renews a file that is in use.
+    /// [`expiring_after`](Self::expiring_after) three days.
     #[must_use]
     pub fn expiring(self) -> Self {
-        Self { expires: true, ..self }
+        self.expiring_after(Some(expiry::MAX_DOWNTIME))
+    }
+
+    /// Makes [`load`](Self::load) fail after the machine was off for longer than this. That is for state that permits
+    /// something, which the cluster may have forbidden since. [`run`](Self::run) renews a file that is in use.
+    #[must_use]
+    pub fn expiring_after(self, max_downtime: Option<Duration>) -> Self {
+        Self { max_downtime, ..self }
     }
 
     /// Where the file is.
@@ -69,8 +81,8 @@ impl Checkpoint {
         let read = || {
             let Some(json) = journal::read_last(&self.path)? else { return Ok(None) };
             let value = serde_json::from_slice(&json)?;
-            if self.expires {
-                expiry::check(&self.path)?;
+            if let Some(max_downtime) = self.max_downtime {
+                expiry::check(&self.path, max_downtime)?;
             }
             self.in_use.store(true, Ordering::Relaxed);
             self.renew();
@@ -81,15 +93,17 @@ impl Checkpoint {
 
     /// Replaces the value, and blocks until it would survive a power cut.
     pub fn save(&self, value: &(impl Serialize + ?Sized)) -> io::Result<()> {
-        self.write(&serde_json::to_vec(value)?)
+        wait_for_disk(|| self.write(&serde_json::to_vec(value)?))
     }
 
     /// Replaces the value, which must be a JSON object, without waiting for the disk: until [`sync`](Self::sync), a
     /// power cut may bring back an earlier one. The directory must exist.
     pub fn append(&self, value: &impl Serialize) -> io::Result<()> {
-        let mut synced = self.lock();
-        *synced = None;
-        journal::append(&self.path, &serde_json::to_vec(value)?)
+        wait_for_disk(|| {
+            let mut synced = self.lock();
+            *synced = None;
+            journal::append(&self.path, &serde_json::to_vec(value)?)
+        })
     }
 
     /// Blocks until what was appended would survive a power cut.
@@ -100,13 +114,15 @@ impl Checkpoint {
 
     /// Removes the file, and the drafts that killed processes have left of it.
     pub fn remove(&self) -> io::Result<()> {
-        let mut synced = self.lock();
-        *synced = None;
-        self.remove_drafts()?;
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| std::fs::File::open(self.directory())?.sync_all()),
-        }
+        wait_for_disk(|| {
+            let mut synced = self.lock();
+            *synced = None;
+            self.remove_drafts()?;
+            match std::fs::remove_file(&self.path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed.and_then(|()| std::fs::File::open(self.directory())?.sync_all()),
+            }
+        })
     }
 
     /// Saves each change of `values`, and the last one at `shutdown` or when the sender is gone. A failed write is
@@ -133,7 +149,7 @@ impl Checkpoint {
         loop {
             tokio::select! {
                 biased;
-                _ = renewals.tick(), if self.expires => {
+                _ = renewals.tick(), if self.max_downtime.is_some() => {
                     let checkpoint = self.clone();
                     drop(spawn_blocking(move || checkpoint.renew()).await);
                     continue;
@@ -186,7 +202,7 @@ impl Checkpoint {
     }
 
     fn renew(&self) {
-        if self.expires
+        if self.max_downtime.is_some()
             && self.in_use.load(Ordering::Relaxed)
             && let Err(error) = expiry::renew(&self.path)
         {
@@ -209,6 +225,13 @@ impl Checkpoint {
     fn lock(&self) -> MutexGuard<'_, Option<u64>> {
         self.synced.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Runs `write` while another thread takes over the runtime's tasks, so that a disk that hangs stops only the caller.
+fn wait_for_disk<T>(write: impl FnOnce() -> T) -> T {
+    let has_workers =
+        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_workers { block_in_place(write) } else { write() }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod node;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use litek8s_client::{Credentials, Source};
 use litek8s_crds::{Endpoint, names};
@@ -83,6 +84,10 @@ pub struct Options {
 #[derive(Debug, Clone, clap::Args)]
 #[non_exhaustive]
 pub struct ComponentOptions {
+    /// After the machine was off for longer than this, as in 72h, pods, Services and VIPs wait for a server instead of
+    /// starting from the saved state [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = saved_state_expiry)]
+    pub(crate) saved_state_expiry: Option<Duration>,
     #[command(flatten)]
     pub(crate) node: node::NodeOptions,
     /// How pods are run
@@ -129,8 +134,22 @@ impl ComponentOptions {
         dns.dns = false;
         let mut policy = PolicyOptions::default();
         policy.policy = Some(false);
-        Self { node: node::NodeOptions::default(), pods, dns, proxy, policy, host: HostOptions::default() }
+        Self {
+            saved_state_expiry: None,
+            node: node::NodeOptions::default(),
+            pods,
+            dns,
+            proxy,
+            policy,
+            host: HostOptions::default(),
+        }
     }
+}
+
+/// The files' last use is known to an hour, so with less than two a mere reboot could expire them.
+fn saved_state_expiry(text: &str) -> Result<Duration, &'static str> {
+    let expiry = litek8s_daemon::duration::seconds(text).ok().map(Duration::from_secs);
+    expiry.filter(|expiry| *expiry >= Duration::from_hours(2)).ok_or("expected at least 2h, as in 72h")
 }
 
 /// Flags of `litek8s vip diff`.

@@ -9,12 +9,13 @@ use crate::component::{Component, Context, Mode};
 
 /// Also returns the gate, for the pod network.
 pub(crate) fn new(context: &Context<'_>) -> (Enforcer, Gate) {
-    Enforcer::new(Config {
+    let (enforcer, gate) = Enforcer::new(Config {
         enabled: context.components.policy.policy.unwrap_or(context.mode == Mode::Standalone),
         state_dir: context.options.state_dir.clone(),
         client: context.client.clone(),
         metrics: context.metrics.clone(),
-    })
+    });
+    (enforcer.checkpoint_expiry(context.components.saved_state_expiry), gate)
 }
 
 /// The agent's readiness does not wait for it: a server of an earlier release has no NodePolicy objects to list.

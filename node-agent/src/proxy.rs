@@ -27,6 +27,7 @@ pub(crate) fn new(
     .reachability(context.reachability.clone())
     .addresses_in_use(context.addresses_in_use.clone())
     .checkpoint(&context.options.state_dir, context.addresses.clone(), own_pods)
+    .checkpoint_expiry(context.components.saved_state_expiry)
 }
 
 /// The agent's readiness does not wait for it: a server of an earlier release refuses its watch of EndpointSlices.

@@ -99,7 +99,9 @@ impl Vips {
         let Context { options, client, .. } = context;
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
         let monitor = kernel.monitor()?;
-        let mut state = State::new(&options.state_dir).reporting_to(client.diagnostics().slot());
+        let mut state = State::new(&options.state_dir)
+            .expiring_after(context.components.saved_state_expiry)
+            .reporting_to(client.diagnostics().slot());
         let known = state.load();
         let mut index = Index::new(client.node_name(), &context.addresses.borrow());
         if let Some(known) = &known {

@@ -10,20 +10,19 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-const SECONDS_PER_DAY: u64 = 24 * 3600;
 /// A weekend without power is within it.
-const MAX_DOWNTIME: Duration = Duration::from_secs(3 * SECONDS_PER_DAY);
+pub(super) const MAX_DOWNTIME: Duration = Duration::from_hours(72);
 /// A time before 2020 comes from a clock that was not set.
 const MIN_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Fails if the file has expired.
-pub(super) fn check(path: &Path) -> io::Result<()> {
+pub(super) fn check(path: &Path, max_downtime: Duration) -> io::Result<()> {
     let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
     match downtime(path.metadata()?.modified()?, SystemTime::now() - uptime) {
-        Some(downtime) if downtime > MAX_DOWNTIME => Err(io::Error::other(format!(
-            "it has expired, because the machine was off for {} days; to use it all the same, touch it and restart the agent",
-            downtime.as_secs() / SECONDS_PER_DAY
+        Some(downtime) if downtime > max_downtime => Err(io::Error::other(format!(
+            "it has expired, because the machine was off for {} hours; to use it all the same, touch it and restart the agent",
+            downtime.as_secs() / 3600
         ))),
         Some(_) | None => Ok(()),
     }

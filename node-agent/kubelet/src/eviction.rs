@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use litek8s_client::{Condition, EventType};
 use litek8s_pod_worker::{Event, Failure, Kill};
@@ -133,7 +132,7 @@ impl Eviction {
             let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
             let is_low =
                 |signal, supply: Supply| supply.available < thresholds.minimum(signal, supply.capacity);
-            host.local_volumes.collect_garbage(Timestamp::now(), |folder| {
+            host.local_volumes.collect_garbage(host.local_volumes.expiry_time(), |folder| {
                 device(folder) == device(&host.state_dir)
                     && machine::file_system(folder).is_ok_and(|disk| {
                         is_low(Signal::Disk, disk.bytes) || is_low(Signal::Inodes, disk.inodes)

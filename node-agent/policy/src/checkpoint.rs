@@ -50,10 +50,7 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn new(state_dir: &Path) -> Self {
-        Self {
-            rules: Checkpoint::new(state_dir, FILE).expiring(),
-            gateways: Checkpoint::new(state_dir, GATEWAYS_FILE),
-        }
+        Self { rules: Checkpoint::new(state_dir, FILE), gateways: Checkpoint::new(state_dir, GATEWAYS_FILE) }
     }
 
     /// The saved rules; `None` without a file.

@@ -6,6 +6,7 @@ mod task;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use litek8s_client::Client;
@@ -42,6 +43,7 @@ pub struct Enforcer {
     config: Config,
     attachments: watch::Receiver<Option<Attachments>>,
     applied: watch::Sender<Applied>,
+    max_downtime: Option<Duration>,
 }
 
 impl Enforcer {
@@ -54,7 +56,13 @@ impl Enforcer {
         } else {
             Gate::OPEN
         };
-        (Self { config, attachments, applied }, gate)
+        (Self { config, attachments, applied, max_downtime: None }, gate)
+    }
+
+    /// Ignores the saved policies after the machine was off for longer than this. Pods then wait for a server.
+    #[must_use]
+    pub fn checkpoint_expiry(self, max_downtime: Option<Duration>) -> Self {
+        Self { max_downtime, ..self }
     }
 
     /// Takes over the state directory of a release before 0.2, in which a node without policies has no checkpoint.
@@ -92,12 +100,14 @@ impl Enforcer {
     }
 
     async fn enforce(self, shutdown: &CancellationToken) -> anyhow::Result<()> {
-        let Self { config: Config { state_dir, client, metrics, .. }, attachments, applied } = self;
+        let Self { config: Config { state_dir, client, metrics, .. }, attachments, applied, max_downtime } =
+            self;
         let netns = Arc::new(Netns::current()?);
         let dataplane = Arc::new(Mutex::new(Dataplane::open(&netns)?));
         let packets = PacketCounters { dataplane: dataplane.clone(), applied: applied.subscribe() };
         let metrics = PolicyMetrics::new(&metrics, packets);
-        let checkpoints = Checkpoints::new(&state_dir);
+        let mut checkpoints = Checkpoints::new(&state_dir);
+        checkpoints.rules = checkpoints.rules.expiring_after(max_downtime);
         let mut damage = None;
         let saved = checkpoints.load().unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read the saved network policies; no pod starts until they are listed");

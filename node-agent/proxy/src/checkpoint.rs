@@ -39,7 +39,7 @@ pub(crate) struct Saved {
 }
 
 pub(crate) fn file(state_dir: &Path) -> Checkpoint {
-    Checkpoint::new(state_dir, FILE).expiring()
+    Checkpoint::new(state_dir, FILE)
 }
 
 impl Saved {

@@ -7,6 +7,7 @@ mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context;
 use futures::future::BoxFuture;
@@ -94,6 +95,13 @@ impl Proxy {
     ) -> Self {
         self.checkpoint = Some(checkpoint::file(state_dir));
         (self.node.own_addresses, self.node.own_pods) = (addresses, pods);
+        self
+    }
+
+    /// Follows [`checkpoint`](Self::checkpoint): ignores it after the machine was off for longer than this.
+    #[must_use]
+    pub fn checkpoint_expiry(mut self, max_downtime: Option<Duration>) -> Self {
+        self.checkpoint = self.checkpoint.map(|file| file.expiring_after(max_downtime));
         self
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use litek8s_client::diagnostics::{Entry, Kind, Slot};
 use litek8s_daemon::checkpoint::Checkpoint;
@@ -107,9 +108,13 @@ impl State {
         Self { failure, ..self }
     }
 
+    pub(crate) fn expiring_after(self, max_downtime: Option<Duration>) -> Self {
+        Self { checkpoint: self.checkpoint.expiring_after(max_downtime), ..self }
+    }
+
     fn of_boot(directory: &Path, boot: String) -> Self {
         Self {
-            checkpoint: Checkpoint::new(directory, FILE).expiring(),
+            checkpoint: Checkpoint::new(directory, FILE),
             failure: Slot::default(),
             boot,
             given: None,

@@ -1,5 +1,6 @@
 //! A node's pods after a power cut without a server, with damaged files, and when its Node is replaced.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
@@ -7,7 +8,9 @@ use litek8s_compat::{Background, Cluster, within};
 use litek8s_lab::{Layout, Member, Role};
 use serde_json::json;
 
-use super::{NODE_1, NODE_2, START_TIMEOUT, get, service, start, web, web_template, workload};
+use super::{
+    NODE_1, NODE_2, START_TIMEOUT, await_checkpoint, get, service, start, web, web_template, workload,
+};
 
 const SHOP: &str = "shop-node-1";
 const WIKI: &str = "wiki-node-1";
@@ -34,7 +37,7 @@ async fn a_boot_continues_from_the_disk_and_fails_closed() -> Result<()> {
     node.only_pods_that_are_safe_start_without_a_server().await.context("power cut")?;
     node.pods_wait_after("rm network-policy.json", "policies are not loaded").await.context("no policies")?;
     node.pods_wait_after("shred -n0 -z pods.json", "pods.json").await.context("zeroed addresses")?;
-    node.pods_wait_after("touch -d 2021-01-01 *.json", "has expired").await.context("old files")?;
+    node.old_files_expire_only_by_the_flag().await.context("old files")?;
     node.cluster.passed()
 }
 
@@ -83,13 +86,37 @@ impl Fixture {
         self.cluster.pod(SHOP).await_value("{.status.containerStatuses[0]['restartCount','ready']}", "1 true")
     }
 
+    async fn old_files_expire_only_by_the_flag(&self) -> Result<()> {
+        let (lab, backdate) = (&self.cluster.lab, "touch -d 2021-01-01 *.json");
+        let address = service(&self.cluster, "shop", "shop", json!({}))?;
+        await_answer(&self.cluster, &NODE_1, &address, SHOP)?;
+        await_checkpoint(&self.cluster, &NODE_1)?;
+        self.boot_after(backdate).await?;
+        await_answer(&self.cluster, &NODE_1, &address, SHOP)?;
+        await_answer(&self.cluster, &NODE_1, &self.wiki, WIKI)?;
+        ensure!(get(&lab.pod_network(&NODE_1, SHOP)?, &self.wiki).is_err(), "the policy is not in force");
+        lab.revive_server().await?;
+
+        let files = tempfile::tempdir()?;
+        let (agent, program) = (files.path().join("agent"), self.cluster.program());
+        std::fs::write(&agent, format!("#!/bin/sh\nexec {program:?} \"$@\" --saved-state-expiry 72h\n"))?;
+        std::fs::set_permissions(&agent, PermissionsExt::from_mode(0o755))?;
+        lab.set_agent_program(&NODE_1, Some(&agent))?;
+        self.pods_wait_after(backdate, "has expired").await
+    }
+
     /// Boots without a server after a command has damaged the node's files.
-    async fn pods_wait_after(&self, damage: &str, diagnosis: &str) -> Result<()> {
+    async fn boot_after(&self, damage: &str) -> Result<()> {
         let lab = &self.cluster.lab;
         lab.kill(Role::Agent, &NODE_1)?;
         lab.kill(Role::Apiserver, &Member::Server)?;
         self.in_state_dir(&format!("{damage} && sync -f ."))?;
-        lab.reboot(&NODE_1).await?;
+        lab.reboot(&NODE_1).await
+    }
+
+    async fn pods_wait_after(&self, damage: &str, diagnosis: &str) -> Result<()> {
+        let lab = &self.cluster.lab;
+        self.boot_after(damage).await?;
         self.await_diagnosis(diagnosis)?;
         tokio::time::sleep(std::time::Duration::from_secs(4)).await;
         for pod in [SHOP, WIKI] {

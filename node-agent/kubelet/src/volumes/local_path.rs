@@ -10,10 +10,9 @@ mod trash;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use litek8s_client::{Backoff, Client};
@@ -55,27 +54,18 @@ pub(crate) async fn serve(client: Client, store: Store) {
 }
 
 async fn collect_garbage(store: &Store, deleted: &Notify) {
-    let (started, start) = (Instant::now(), Timestamp::now());
     loop {
         let store = store.clone();
-        let now = expiry_time(start, started.elapsed(), Timestamp::now());
         let is_left = blocking(move || {
             if let Err(error) = store.adopt() {
                 tracing::warn!(%error, "failed to record the existing volumes, retrying");
             }
-            store.collect_garbage(now, is_short)
+            store.collect_garbage(store.expiry_time(), is_short)
         })
         .await;
         let interval = if is_left { TRASH_INTERVAL } else { EMPTY_TRASH_INTERVAL };
         drop(tokio::time::timeout(interval, deleted.notified()).await);
     }
-}
-
-/// The time by which trash expires. A machine without a battery boots with an old time, deletes what the server asks, and
-/// then sets its clock. So a step forward counts only once the agent has run for as long as trash is kept.
-fn expiry_time(start: Timestamp, elapsed: Duration, now: Timestamp) -> Timestamp {
-    let steady = start.checked_add(elapsed).ok().filter(|_| elapsed < trash::RETENTION.unsigned_abs());
-    steady.map_or(now, |steady| steady.min(now))
 }
 
 /// Whether a folder's disk has less than twice the reserve that eviction keeps by default.
@@ -164,13 +154,6 @@ fn answer(observed: &Annotations, store: &Store) -> (BTreeMap<String, Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_clock_that_is_set_after_the_boot_erases_no_trash_for_a_day() {
-        let at = |hours: i64| Timestamp::from_second(hours * 3600).unwrap();
-        assert_eq!(expiry_time(at(0), Duration::from_hours(1), at(500)), at(1));
-        assert_eq!(expiry_time(at(0), Duration::from_hours(25), at(524)), at(524));
-    }
 
     #[test]
     fn a_node_announces_its_directory_once_and_withdraws_old_answers() {

@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -20,6 +21,7 @@ use litek8s_client::local_volumes::Directory;
 use litek8s_daemon::{files, mounts};
 use litek8s_podspec::local_path::provisioned_for;
 use litek8s_volume::remove::{self, Mounts};
+use tokio::time::Instant;
 
 use super::trash;
 use crate::disk::{absent, entries};
@@ -37,13 +39,20 @@ pub(crate) struct Store {
     pub(super) folder: PathBuf,
     /// The volumes that are being received or deleted.
     locked: Arc<Mutex<BTreeSet<String>>>,
+    opened: Instant,
 }
 
 impl Store {
     pub(crate) fn new(state_dir: &Path, folder: Option<PathBuf>) -> Self {
         let default_folder = state_dir.join(DEFAULT_FOLDER);
         let folder = folder.unwrap_or_else(|| default_folder.clone());
-        Self { records: state_dir.join(RECORDS), default_folder, folder, locked: Arc::default() }
+        Self {
+            records: state_dir.join(RECORDS),
+            default_folder,
+            folder,
+            locked: Arc::default(),
+            opened: Instant::now(),
+        }
     }
 
     /// Makes a volume's directory ready for a pod. It is created only if the volume `is_new`, and has no record.
@@ -96,6 +105,17 @@ impl Store {
         entry.restore().with_context(|| format!("failed to restore {}", entry.location.display()))?;
         tracing::info!(path = %path.display(), "restored a volume from the trash");
         Ok(true)
+    }
+
+    /// The `now` for [`Self::collect_garbage`].
+    pub(crate) fn expiry_time(&self) -> Timestamp {
+        if self.expiry_delay().is_zero() { Timestamp::now() } else { Timestamp::MIN }
+    }
+
+    /// No trash expires until the agent has run for as long as trash is kept. Nobody could restore a volume while the
+    /// machine was off, and one without a battery sets its clock only after the boot.
+    fn expiry_delay(&self) -> Duration {
+        trash::RETENTION.unsigned_abs().saturating_sub(self.opened.elapsed())
     }
 
     /// Erases what has expired, and the oldest of the rest while its folder `is_short` of space. Returns whether any trash
@@ -166,7 +186,7 @@ impl Store {
                 directory.location = Some(path.clone());
             } else if let Some(entry) = deleted.get(&path) {
                 directory.location = Some(entry.location.clone());
-                directory.expires = Some(Time(entry.expires));
+                directory.expires = Some(Time(entry.expires.max(Timestamp::now() + self.expiry_delay())));
             }
             (directory.volume, directory.path) = (volume, path);
             directory

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
 use anyhow::{bail, ensure};
-use k8s_openapi::jiff::Timestamp;
 use litek8s_daemon::files;
 use litek8s_daemon::output::describe_size;
 use litek8s_podspec::local_path::{is_absolute, provisioned_for};
@@ -87,7 +86,7 @@ impl Store {
                 folder.display()
             )));
         }
-        self.collect_garbage(Timestamp::now(), |it| {
+        self.collect_garbage(self.expiry_time(), |it| {
             it == folder && matches!(lack(Usage::default()), Ok(Some(_)))
         });
         Ok(())

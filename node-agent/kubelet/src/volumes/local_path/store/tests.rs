@@ -14,6 +14,20 @@ fn with_volume() -> (TempDir, Store, PathBuf) {
     (state, store, path)
 }
 
+#[tokio::test(start_paused = true)]
+async fn trash_from_before_a_long_downtime_is_kept_for_another_day() {
+    let (_state, store, path) = with_volume();
+    store.delete("pvc-1", &path).unwrap();
+    let slot = entries(trash::directory(folder_of(&path))).unwrap().remove(0);
+    let deleted = Timestamp::now() - SignedDuration::from_hours(14 * 24);
+    fs::rename(&slot, slot.with_file_name(deleted.as_nanosecond().to_string())).unwrap();
+    tokio::time::advance(Duration::from_hours(23)).await;
+    assert!(store.collect_garbage(store.expiry_time(), |_| false));
+    assert!(store.list()[0].expires > Some(Time(Timestamp::now())));
+    tokio::time::advance(Duration::from_hours(1)).await;
+    assert!(!store.collect_garbage(store.expiry_time(), |_| false));
+}
+
 #[test]
 fn without_its_disk_a_folder_gets_no_volume_and_loses_none() {
     let (state, store, path) = with_volume();
