@@ -2,6 +2,7 @@
 //! reason.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{PodSpec, Taint};
@@ -9,6 +10,8 @@ use litek8s_podspec::{self as podspec, PODS};
 
 use crate::affinity::AffinityFilter;
 use crate::cluster::{Cluster, Host};
+use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::queue::Cause;
 use crate::spread::SpreadFilter;
@@ -86,6 +89,10 @@ fn only_node(spec: &PodSpec) -> Option<&str> {
     Some(name)
 }
 
+fn no_schedule(key: &str) -> Taint {
+    Taint { key: key.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() }
+}
+
 /// The filters for one pod, with all that can be computed before a node is known.
 pub(crate) struct Filter<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -97,6 +104,8 @@ pub(crate) struct Filter<'a> {
     affinity: AffinityFilter<'a>,
     /// The nominated pods to which this one must leave room, by node.
     nominated: BTreeMap<&'a str, Vec<&'a PodInfo>>,
+    /// Computed when the first node with a fault is met.
+    tolerated_fault: OnceCell<Option<Fault>>,
 }
 
 impl<'a> Filter<'a> {
@@ -120,6 +129,7 @@ impl<'a> Filter<'a> {
             spread: SpreadFilter::new(cluster, pod, spec),
             affinity: AffinityFilter::new(cluster, pod),
             nominated,
+            tolerated_fault: OnceCell::new(),
         })
     }
 
@@ -136,27 +146,51 @@ impl<'a> Filter<'a> {
     }
 
     fn check_node(&self, Host { node, .. }: Host<'_>) -> Result<(), Rejection> {
-        let repels =
-            |taints: &[Taint]| podspec::untolerated(self.spec, taints, &HARD_EFFECTS).next().is_some();
-        let cordon = || Taint {
-            key: "node.kubernetes.io/unschedulable".to_owned(),
-            effect: "NoSchedule".to_owned(),
-            ..Taint::default()
-        };
         let reason = if self.only_node.is_some_and(|name| name != node.name()) {
             "node(s) didn't satisfy plugin(s) [NodeAffinity]"
-        } else if node.lacks_runtime {
-            "node(s) had no container runtime (ContainerRuntimeReady=False)"
-        } else if node.unschedulable && repels(&[cordon()]) {
-            "node(s) were unschedulable"
-        } else if repels(&node.taints) {
-            "node(s) had untolerated taint(s)"
+        } else if let Some(reason) = self.why_closed(node) {
+            reason
         } else if !podspec::matches_node(self.spec, &node.identity) {
             "node(s) didn't match Pod's node affinity/selector"
+        } else if let Some(fault) = node.fault.filter(|fault| Some(*fault) > self.tolerated_fault()) {
+            return Err(Rejection::unresolvable(fault.reason(), &[Cause::StorageChanged]));
         } else {
             return Ok(());
         };
         Err(Rejection::unresolvable(reason, &[]))
+    }
+
+    fn why_closed(&self, node: &NodeInfo) -> Option<&'static str> {
+        if node.lacks_runtime {
+            Some("node(s) had no container runtime (ContainerRuntimeReady=False)")
+        } else if node.unschedulable && !self.tolerates(&[no_schedule("node.kubernetes.io/unschedulable")]) {
+            Some("node(s) were unschedulable")
+        } else {
+            (!self.tolerates(&node.taints)).then_some("node(s) had untolerated taint(s)")
+        }
+    }
+
+    fn tolerates(&self, taints: &[Taint]) -> bool {
+        podspec::untolerated(self.spec, taints, &HARD_EFFECTS).next().is_none()
+    }
+
+    /// The worst fault that the pod's node may have: that of the best open node. A pod that is tied to nodes without a
+    /// path in the mesh goes there too, since it can still serve their site.
+    fn tolerated_fault(&self) -> Option<Fault> {
+        *self.tolerated_fault.get_or_init(|| {
+            let nodes = || self.cluster.hosts().map(|host| host.node);
+            let open = || nodes().filter(|node| self.why_closed(node).is_none());
+            let has_choice = open().any(|node| {
+                node.fault.is_none()
+                    && podspec::matches_node(self.spec, &node.identity)
+                    && self.volumes.are_reachable_from(node)
+            });
+            if has_choice {
+                self.tolerates(&[no_schedule(NETWORK_UNAVAILABLE_TAINT)]).then_some(Fault::NoMeshPath)
+            } else {
+                open().map(|node| node.fault.unwrap_or(Fault::NoMeshPath)).min()
+            }
+        })
     }
 
     fn check_among_pods(&self, host: Host<'_>, delta: Delta<'_>) -> Result<(), Rejection> {

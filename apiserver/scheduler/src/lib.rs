@@ -12,6 +12,7 @@ mod csi;
 mod object;
 
 mod cluster;
+mod fault;
 mod label_groups;
 mod node;
 mod pod;

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use litek8s_podspec::{Labels, Resources, local_path};
 
+use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
 use crate::{Key, Kind, Reference};
 
 /// The condition that is `False` on a node whose agent runs no pods.
@@ -17,9 +18,11 @@ pub(crate) struct NodeInfo {
     pub(crate) reference: Reference,
     /// The Node with only its name and labels, for selectors.
     pub(crate) identity: Node,
+    /// Without the one that `fault` stands for.
     pub(crate) taints: Vec<Taint>,
     pub(crate) unschedulable: bool,
     pub(crate) lacks_runtime: bool,
+    pub(crate) fault: Option<Fault>,
     pub(crate) allocatable: Resources,
     /// Sizes in bytes, by each name of an image.
     pub(crate) images: BTreeMap<String, i64>,
@@ -46,6 +49,11 @@ impl NodeInfo {
         let reference = Reference::new(Kind::Node, key, &node.metadata);
         let (spec, status) = (node.spec.unwrap_or_default(), node.status.unwrap_or_default());
         let mut conditions = status.conditions.iter().flatten();
+        let faults = Vec::from_iter(conditions.clone().filter_map(Fault::of));
+        let mut taints = spec.taints.unwrap_or_default();
+        if faults.contains(&Fault::NoMeshPath) {
+            taints.retain(|taint| taint.key != NETWORK_UNAVAILABLE_TAINT || taint.effect != "NoSchedule");
+        }
         let images = status.images.into_iter().flatten().flat_map(|image| {
             let size = image.size_bytes.unwrap_or(0).max(0);
             image.names.into_iter().flatten().map(move |name| (name, size))
@@ -58,7 +66,8 @@ impl NodeInfo {
         Self {
             reference,
             identity: Node { metadata, spec: None, status: None },
-            taints: spec.taints.unwrap_or_default(),
+            taints,
+            fault: faults.into_iter().max(),
             unschedulable: spec.unschedulable == Some(true),
             lacks_runtime: conditions.any(|it| it.type_ == RUNTIME_READY && it.status == "False"),
             allocatable: Resources::from_list(status.allocatable.as_ref()),
@@ -86,6 +95,7 @@ impl NodeInfo {
             && self.taints == other.taints
             && self.unschedulable == other.unschedulable
             && self.lacks_runtime == other.lacks_runtime
+            && self.fault == other.fault
             && self.allocatable == other.allocatable
             && self.local_path.directory == other.local_path.directory
     }

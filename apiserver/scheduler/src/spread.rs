@@ -78,6 +78,7 @@ impl<'a> Constraint<'a> {
         let excluded = node.lacks_runtime
             || !has_keys(node, required)
             || (self.honors_affinity && !podspec::matches_node(spec, &node.identity))
+            || (self.honors_taints && node.fault.is_some())
             || (self.honors_taints && podspec::untolerated(spec, &node.taints, &HARD_EFFECTS).count() > 0);
         node.label(self.topology_key).filter(|_| !excluded)
     }

@@ -2,6 +2,7 @@
 
 mod binding;
 mod csi;
+mod faults;
 mod large;
 mod local_path;
 mod placement;

@@ -118,6 +118,11 @@ impl<'a> VolumeFilter<'a> {
         Ok(())
     }
 
+    /// Whether the node affinities of the bound volumes allow a node.
+    pub(crate) fn are_reachable_from(&self, node: &NodeInfo) -> bool {
+        self.volumes.iter().all(|volume| volume.is_reachable_from(node))
+    }
+
     fn is_rival(&self, other: &PodInfo) -> bool {
         other.claims.iter().any(|used| self.exclusive.contains(&&used.key))
     }
@@ -128,7 +133,7 @@ impl<'a> VolumeFilter<'a> {
         }
         self.limits.check(host, delta)?;
         let node = host.node;
-        let reason = if !self.volumes.iter().all(|volume| volume.is_reachable_from(node)) {
+        let reason = if !self.are_reachable_from(node) {
             "node(s) didn't match PersistentVolume's node affinity"
         } else if let Err(reason) = self.choose(node) {
             reason

@@ -15,6 +15,8 @@ mod databases;
 mod devices;
 #[path = "containers/eviction.rs"]
 mod eviction;
+#[path = "containers/failed_disk.rs"]
+mod failed_disk;
 #[path = "containers/floods.rs"]
 mod floods;
 #[path = "containers/full_disk.rs"]

@@ -78,6 +78,10 @@ pub(crate) fn warns(cluster: &Cluster, finding: &str) -> Result<()> {
     Operator::new(cluster, SERVER, None)?.reads("doctor", true, &[finding]).map(drop)
 }
 
+pub(crate) fn fails(cluster: &Cluster, finding: &str) -> Result<()> {
+    Operator::new(cluster, SERVER, None)?.reads("doctor", false, &[finding]).map(drop)
+}
+
 fn network_with(field: &str, value: &str) -> String {
     let mut network = network();
     network["spec"][field] = value.into();

@@ -24,6 +24,22 @@ pub(crate) fn is_out_of_service(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
+/// The condition of a node whose disk is read-only, returns errors or hangs.
+pub(crate) fn disk_failure(node: &Node) -> Option<&NodeCondition> {
+    node_condition(node, "litek8s.dev/DiskFailure").filter(|found| found.status == "True")
+}
+
+/// A repair may destroy what can still be read, so the copy comes first.
+fn disk_fix(failure: &NodeCondition) -> &'static str {
+    if failure.reason.as_deref() == Some("DiskHung") {
+        "wait if a backup or snapshot has frozen it; else read `dmesg` there, and check the disk's cable and power. \
+         The node takes pods again when the disk answers"
+    } else {
+        "read `dmesg` there, and first copy what is readable of its volumes to another machine. Then check the disk's \
+         cable and power, and run fsck while it is unmounted, or replace it. The node takes pods again when it can write"
+    }
+}
+
 /// A finding with the reason and the message of a node's condition.
 pub(crate) fn of_condition(
     severity: Severity,
@@ -54,6 +70,10 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         report.add(finding.with_cure("start an agent; if one runs, its log says why it cannot join"));
     }
     for node in cluster.ready_nodes() {
+        if let Some(failure) = disk_failure(node) {
+            report
+                .add(of_condition(Severity::Error, Area::Nodes, node, failure).with_cure(disk_fix(failure)));
+        }
         if is_out_of_service(node) {
             let (name, message) =
                 (node.name_any(), "it is ready again, and its taint still keeps pods off it");

@@ -145,6 +145,13 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
             (Severity::Error, service, "VipRefuses", message, cure)
         }
     };
+    // Then no packet was sent, and no firewall is to blame.
+    let is_unsent = message.contains("no pod can be connected");
+    let cure = if is_unsent {
+        "see the agent's log, and whether its disk is full or failing (`df`, `dmesg`)"
+    } else {
+        cure
+    };
     Some(Finding::new(severity, area, object, reason, message).with_cure(cure))
 }
 

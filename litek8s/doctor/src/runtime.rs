@@ -7,10 +7,10 @@ mod waiting;
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_controllers::inspect::objects::{controller, is_pod_ready, node_condition};
+use litek8s_controllers::inspect::objects::{controller, is_pod_ready, node_condition, title};
 
 use crate::events::Warnings;
-use crate::nodes::of_condition;
+use crate::nodes::{disk_failure, of_condition};
 use crate::{Area, Report, Severity, Snapshot, stranded};
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
@@ -24,7 +24,8 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
                 Some(found) if found.reason.as_deref() == Some("RuntimeDisabled") => {}
                 Some(found) => {
                     let cure = "install crun or runc, which the agent finds within 30 s, or start it with --runtime none";
-                    report.add(of_condition(Severity::Error, Area::Runtime, node, found).with_cure(cure));
+                    let finding = of_condition(Severity::Error, Area::Runtime, node, found).with_cure(cure);
+                    report.add(finding.following(disk_failure(node).map(|_| title(node))));
                 }
             }
         }
@@ -50,7 +51,9 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
                     .or_insert_with(|| finding.object.clone())
                     .clone()
             });
-            report.add(finding.following(first));
+            let node = pod.spec.as_ref().and_then(|spec| cluster.nodes.named("", spec.node_name.as_deref()?));
+            let failed_disk = node.filter(|node| disk_failure(node).is_some()).map(title);
+            report.add(finding.following(failed_disk).following(first));
         }
     }
     report.findings.extend(pods.iter().filter_map(pods::failed_for_good));

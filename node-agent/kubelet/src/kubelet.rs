@@ -15,6 +15,7 @@ use litek8s_runtime::{Choice, Runtime};
 use litek8s_volume::remove::{self, Mounts};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::eviction::{Eviction, Pressure, Signal};
 use crate::host::{Host, PODS};
@@ -32,7 +33,9 @@ use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
 use crate::volumes::local_path::Store;
-use crate::{ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, devices, disk, shutdown, volumes};
+use crate::{
+    ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, devices, disk, disk_health, shutdown, volumes,
+};
 
 /// The name of the kubelet's part of the Node's status.
 const COMPONENT: &str = "kubelet";
@@ -102,6 +105,10 @@ impl Kubelet {
     }
 
     async fn run_pods(&self, shutdown: &CancellationToken) -> anyhow::Result<()> {
+        let _disk_health = (self.config.options.runtime != RuntimeOption::None).then(|| {
+            let task = disk_health::run(self.config.client.clone(), self.config.state_dir.clone());
+            AbortOnDropHandle::new(tokio::spawn(task))
+        });
         let (pressure, mut pressures) = watch::channel(Pressure::default());
         let (host, pods) = self.start(&pressures).await;
         tracing::info!(runtime = host.runtime.version(), "running pods");
@@ -270,6 +277,7 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
         root.remove(&state_dir)?;
     }
     disk::absent(litek8s_devices::remove_checkpoint(&state_dir))?;
+    disk_health::remove_file(&state_dir)?;
     let pods = state_dir.join(PODS);
     for directory in checkpoint::pod_dirs(&pods)? {
         checkpoint::remove_pod_files(&directory)

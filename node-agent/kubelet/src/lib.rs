@@ -35,6 +35,7 @@ mod probe;
 mod root;
 pub mod volumes;
 
+mod disk_health;
 mod eviction;
 mod exposition;
 mod lookup;

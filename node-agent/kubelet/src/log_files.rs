@@ -11,7 +11,7 @@ use litek8s_pod_worker::container_id;
 use crate::disk::{absent, entries};
 use crate::pod::{name, namespace, uid};
 
-const PODS: &str = "/var/log/pods";
+pub(crate) const PODS: &str = "/var/log/pods";
 const LINKS: &str = "/var/log/containers";
 /// The longest file name of Linux, in bytes.
 const NAME_MAX: usize = 255;

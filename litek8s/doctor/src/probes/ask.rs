@@ -9,6 +9,7 @@ use litek8s_controllers::inspect::{NodeStates, Scope, Snapshot};
 use litek8s_crds::{PROBES_PATH, Probe};
 use tokio::sync::watch;
 
+use crate::nodes::disk_failure;
 use crate::servers::is_litek8s;
 
 /// How many nodes are asked at a time.
@@ -22,7 +23,8 @@ pub(crate) type Answer = (String, Result<Vec<Probe>, Failure>);
 pub(crate) async fn ask_all(client: &Client, cluster: &Snapshot) -> Vec<Answer> {
     let states = watch::Sender::new(cluster.states.clone());
     let mut asked = Vec::new();
-    for node in cluster.ready_nodes() {
+    // The probes connect a pod, which takes a write to the disk.
+    for node in cluster.ready_nodes().into_iter().filter(|node| disk_failure(node).is_none()) {
         let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
         // A kubelet has no probes, and the agent beside it no connection on which it could be asked.
         if info.is_some_and(|info| is_litek8s(&info.kubelet_version)) {

@@ -14,7 +14,7 @@ use crate::{Area, Finding, Severity, claims};
 /// How long a pod may take to start, to become ready or to end before that is reported.
 pub(super) const GRACE: SignedDuration = SignedDuration::from_mins(2);
 /// By the scheduler's words. It names one obstacle for each node; that of the node that came closest is first here.
-const SCHEDULING_FIXES: [(&str, &str); 13] = [
+const SCHEDULING_FIXES: [(&str, &str); 15] = [
     ("is being deleted", "end the pods that still use that claim, and create it again"),
     (
         "ReadWriteOncePod",
@@ -31,6 +31,8 @@ const SCHEDULING_FIXES: [(&str, &str); 13] = [
     ),
     ("Insufficient", "lower its resources.requests, or add or free a node (`kubectl describe nodes`)"),
     ("free ports", "a hostPort serves one pod on each node: use a Service, or the strategy Recreate"),
+    ("had a failed disk", "repair that node's disk: `litek8s doctor` names it"),
+    ("no path in the mesh", "give that node a path in the mesh: `litek8s doctor` says how"),
     ("were unschedulable", "`kubectl uncordon` a node that fits"),
     (
         "node affinity/selector",
@@ -39,7 +41,12 @@ const SCHEDULING_FIXES: [(&str, &str); 13] = [
     ("untolerated taint", "give it a toleration, or remove the taint"),
 ];
 /// By the words of a node that cannot set up a volume or a container.
-const SETUP_FIXES: [(&str, &str); 5] = [
+const SETUP_FIXES: [(&str, &str); 7] = [
+    (
+        "waiting for the terminating pod",
+        "wait: it starts when that pod has stopped, which may take its grace period",
+    ),
+    ("ReadWriteOncePod", "end the pod that has the claim, or give this one a claim of its own"),
     ("runAsNonRoot", "set securityContext.runAsUser to a number other than 0"),
     ("hostPath", "create the path on that node, or correct the volume's path or type"),
     ("couldn't find key", "add that key, or correct its name"),

@@ -96,6 +96,11 @@ impl Lab {
         self.directory.save(&state)
     }
 
+    /// The disk of a node in a cluster with lossy disks.
+    pub fn lossy_disk(&self, node: &Member) -> crate::Disk {
+        Machine::of(self.topology().name(), node).lossy_disk()
+    }
+
     /// Adds a machine that is no node to a home. Its IPv4 address ends in `number`.
     ///
     /// # Errors
