@@ -20,6 +20,7 @@ mod pod;
 mod pods;
 mod start_queue;
 mod table;
+mod volume_conflict;
 mod worker;
 
 pub mod config;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm, PersistentVolume, Pod, PodSpec, Volume};
 use litek8s_podspec::failover::may_run_twice;
 
-use crate::pod::pod_spec;
+use crate::pod::{is_written, pod_spec};
 
 const LABEL_HOSTNAME: &str = "kubernetes.io/hostname";
 /// The controllers that give each of their pods the same constraints. An operator may choose a node for each.
@@ -58,12 +58,12 @@ impl SavedPod<'_> {
         if may_run_twice(self.pod) || controller == Some("DaemonSet") {
             return None;
         }
-        if volumes().any(|volume| self.is_local_claim(volume)) {
-            return None;
-        }
         // What ties a pod below is what a person changes when its node has died.
         if let Some(shared) = volumes().find(|volume| self.is_shared(volume) && is_written(spec, volume)) {
             return Some(Hold::SharedVolume(shared.name.clone()));
+        }
+        if volumes().any(|volume| self.is_local_claim(volume)) {
+            return None;
         }
         let is_pinned =
             |kind: &&str| TEMPLATED.contains(kind) && (self.preassigned || selects_one_node(spec));
@@ -94,14 +94,6 @@ impl SavedPod<'_> {
 pub(crate) fn is_preassigned(pod: &Pod) -> bool {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.all(|condition| condition.type_ != "PodScheduled")
-}
-
-fn is_written(spec: &PodSpec, volume: &Volume) -> bool {
-    let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
-    let read_only = volume.nfs.as_ref().and_then(|nfs| nfs.read_only).or(of_claim);
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let mut mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
-    read_only != Some(true) && mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
 }
 
 fn selects_one_node(spec: &PodSpec) -> bool {
@@ -141,9 +133,10 @@ mod tests {
 
     /// The claims `local`, `nfs` and `csi` have such volumes.
     fn hold(kind: &str, mut spec: Value, preassigned: bool) -> Option<Hold> {
-        let mount =
-            json!({"name": spec["volumes"][0]["name"].as_str().unwrap_or("none"), "mountPath": "/data"});
-        spec["containers"] = json!([{"name": "c", "volumeMounts": [mount]}]);
+        let volumes = spec["volumes"].as_array().into_iter().flatten();
+        let mounts =
+            Vec::from_iter(volumes.map(|volume| json!({"name": volume["name"], "mountPath": "/data"})));
+        spec["containers"] = json!([{"name": "c", "volumeMounts": mounts}]);
         spec.as_object_mut().unwrap().entry("nodeName").or_insert(json!("a"));
         let mut pod = pod(spec);
         let owner = json!({"apiVersion": "apps/v1", "kind": kind, "controller": true});
@@ -191,5 +184,10 @@ mod tests {
         }
         assert_eq!(hold("StatefulSet", json!({}), true), None);
         assert_eq!(hold("StatefulSet", claim("nfs"), true), shared("nfs"));
+        for (read_only, expected) in [(false, shared("media")), (true, None)] {
+            let media = json!({"name": "media", "nfs": {"readOnly": read_only}});
+            let spec = json!({"volumes": [claim("local")["volumes"][0], media]});
+            assert_eq!(hold("StatefulSet", spec, false), expected);
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 use litek8s_podspec::{Resources, is_terminal};
 use litek8s_volume::fs_group::ChangePolicy;
 
@@ -90,6 +90,18 @@ pub(crate) fn fs_group(pod: &Pod) -> Option<(u32, ChangePolicy)> {
         _ => ChangePolicy::Always,
     };
     Some((u32::try_from(context.fs_group?).ok()?, policy))
+}
+
+/// Whether a container can write to a volume.
+pub(crate) fn is_written(spec: &PodSpec, volume: &Volume) -> bool {
+    let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
+    let read_only = volume.nfs.as_ref().and_then(|nfs| nfs.read_only).or(of_claim);
+    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let mut mounts = containers().flat_map(|container| container.volume_mounts.iter().flatten());
+    let mut devices = containers().flat_map(|container| container.volume_devices.iter().flatten());
+    read_only != Some(true)
+        && (mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
+            || devices.any(|device| device.name == volume.name))
 }
 
 pub(crate) fn has_claim_or_csi_volume(pod: &Pod) -> bool {

@@ -26,8 +26,8 @@ use tracing::Instrument;
 use crate::admission::{Demand, Room, Verdict, has_started, is_resized, resize_rank, with_resources_of};
 use crate::eviction::Pressure;
 use crate::host::{Host, PODS};
-use crate::pod::{is_ending, name, namespace, pod_spec, uid};
-use crate::worker::{Desired, Source, Worker};
+use crate::pod::{is_ending, name, namespace, uid};
+use crate::worker::{Desired, EarlierPods, Source, Worker};
 use crate::{checkpoint, config};
 
 /// A pod with this annotation set to `true` is run by another program, which also writes its status.
@@ -74,11 +74,16 @@ impl Pods {
         let directory = host.state_dir.join(PODS);
         let checkpoints = spawn_blocking(move || checkpoint::read_all(&directory)).await?;
         let (admitted, waiting, orphans, workers) = Default::default();
-        let (checkpoints, failures) = checkpoints.context("failed to read pod checkpoints")?;
+        let (mut checkpoints, failures) = checkpoints.context("failed to read pod checkpoints")?;
         let damaged = host.client.diagnostics().slot();
         damaged.set(failures);
         let mut pods =
             Self { host, pressure, stopping, admitted, waiting, unclaimed, orphans, workers, damaged };
+        // Those that have used their volumes come before those that wait for them.
+        checkpoints.sort_by_key(|saved| {
+            let is_new = saved.state.instances().chain(saved.state.starting()).next().is_none();
+            (is_new, saved.pod.metadata.creation_timestamp.clone())
+        });
         for checkpoint in checkpoints {
             let sandbox = pods.unclaimed.remove(uid(&checkpoint.pod));
             let has_begun = checkpoint.state.has_sandbox() || checkpoint.state.is_terminating();
@@ -250,7 +255,6 @@ impl Pods {
                 // A restore may bring an orphan back.
                 _ if pods.orphans.contains(uid(&pod)) => Verdict::Wait,
                 true => Verdict::Admit,
-                false if pods.shares_claim_with_gone_pod(&pod) => Verdict::Wait,
                 false => pods.with_room(node, "", |room| room.admit(&pod)),
             };
             let mut verdict = admit(self, &node);
@@ -281,29 +285,12 @@ impl Pods {
         }
     }
 
-    /// Whether a pod that the API no longer has may still write to a claim of this one. No controller waits for its end.
-    fn shares_claim_with_gone_pod(&self, pod: &Pod) -> bool {
-        let claims = |pod: &Pod| -> BTreeSet<_> {
-            let volumes = pod_spec(pod).volumes.iter().flatten();
-            volumes
-                .filter_map(|volume| {
-                    Some((pod.namespace(), volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
-                })
-                .collect()
-        };
-        self.admitted.iter().any(|(uid, other)| {
-            let other = other.desired.borrow();
-            other.source == Source::Gone
-                && !self.host.table.progress(uid).stopped
-                && !claims(&other.pod).is_disjoint(&claims(pod))
-        })
-    }
-
     fn spawn(&mut self, worker: Worker, desired: Desired) -> &mut Admitted {
         let (uid, demand) = (uid(&desired.pod).to_owned(), Demand::of(&desired.pod));
         let span = tracing::info_span!("pod", namespace = namespace(&desired.pod), name = name(&desired.pod));
+        let earlier = EarlierPods::of(&desired.pod, self.admitted.values().map(|other| &other.desired));
         let (desired, receiver) = watch::channel(desired);
-        let (work, key) = (Box::pin(worker.run(receiver)).instrument(span), uid.clone());
+        let (work, key) = (Box::pin(worker.run(receiver, earlier)).instrument(span), uid.clone());
         self.workers.spawn(async move {
             work.await;
             key

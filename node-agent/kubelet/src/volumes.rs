@@ -65,7 +65,7 @@ impl VolumeError {
         Self { reason: "FailedUnMount", message: cause.to_string() }
     }
 
-    fn setup(volume: &str, cause: impl Display) -> Self {
+    pub(crate) fn setup(volume: &str, cause: impl Display) -> Self {
         Self {
             reason: "FailedMount",
             message: format!("MountVolume.SetUp failed for volume {volume:?} : {cause}"),

@@ -4,6 +4,7 @@
 //! deletion. When the agent ends, workers are simply dropped: containers go on.
 
 mod actions;
+mod earlier_pods;
 mod observe;
 mod operations;
 mod resume;
@@ -34,6 +35,7 @@ use crate::pod::{PodContext, name, namespace, uid};
 use crate::table::{ContainerView, PodView, Progress};
 use crate::volumes::PodVolumes;
 use actions::{Done, TaskKey};
+pub(crate) use earlier_pods::EarlierPods;
 use status_writer::Report;
 use store::Stored;
 
@@ -82,6 +84,8 @@ pub(crate) struct Worker {
     /// Held while something of the sandbox is removed, so that removals happen one after another.
     removal: Arc<Mutex<()>>,
     volumes: PodVolumes,
+    /// Empty once a container has run.
+    earlier: EarlierPods,
     release: Release,
     /// Cancelled once no container is to start any more.
     terminating: CancellationToken,
@@ -139,6 +143,7 @@ impl Worker {
             sandbox,
             removal: Arc::default(),
             volumes,
+            earlier: EarlierPods::default(),
             release: Release::NotDue,
             terminating: CancellationToken::new(),
             images: BTreeMap::new(),
@@ -154,7 +159,8 @@ impl Worker {
     }
 
     /// Runs until the pod is gone from the API and from the node.
-    pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>) {
+    pub(crate) async fn run(mut self, mut desired: watch::Receiver<Desired>, earlier: EarlierPods) {
+        self.earlier = earlier;
         let slot = self.wait_for_turn(&mut desired).await;
         Box::pin(self.wait_for_server(&mut desired)).await;
         self.tasks.spawn(self.sync_in_background().in_current_span());
@@ -176,6 +182,9 @@ impl Worker {
         let (network, uid) = (self.host.network.clone(), uid(&self.desired.pod).to_owned());
         loop {
             self.observe().await;
+            if self.state.instances().next().is_some() {
+                self.earlier = EarlierPods::default();
+            }
             let start = Instant::now();
             let wake_in = self.sync(&reports).instrument(tracing::debug_span!("sync")).await;
             self.host.metrics.pod_synced(start.elapsed());
@@ -200,6 +209,7 @@ impl Worker {
                 Ok(()) = host_ips.changed() => {}
                 Ok(()) = images.changed() => self.retry_pulls(),
                 Ok(()) = volumes.changed() => self.handle(Event::Retry),
+                () = self.earlier.next_stop(&self.host.table) => self.handle(Event::Retry),
                 Ok(()) = devices.changed(), if uses_devices => self.handle(Event::Retry),
                 () = tokio::time::sleep(wake_in.unwrap_or_default()), if wake_in.is_some() => {}
             }
@@ -285,13 +295,19 @@ impl Worker {
             volumes: self.volumes.clone(),
             containers: containers.collect(),
             progress: Progress {
-                stopped: self.state.is_stopped(),
+                stopped: self.state.is_stopped() && !self.has_processes(),
                 terminating: self.state.is_terminating(),
                 finished: self.state.is_finished(),
             },
             waiting: self.hold.as_ref().map(|hold| format!("waits for a server: {hold}")).or(waiting),
             events: self.events.0.clone(),
         });
+    }
+
+    /// After the loss of a checkpoint, the sandbox may run containers that the state does not know.
+    fn has_processes(&self) -> bool {
+        let status = self.sandbox_status.as_ref().map(watch::Receiver::borrow);
+        status.is_some_and(|status| status.alive && status.containers.values().any(|one| one.exit.is_none()))
     }
 
     async fn remove(self) {

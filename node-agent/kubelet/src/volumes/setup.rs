@@ -81,6 +81,16 @@ impl PodVolumes {
         Ok(())
     }
 
+    /// Those of the PersistentVolume behind a claim; none for any other volume.
+    pub(crate) async fn access_modes(&self, pod: &Pod, volume: &Volume) -> Result<Vec<String>, VolumeError> {
+        if claim_name(name(pod), volume).is_none() {
+            return Ok(Vec::new());
+        }
+        let persistent = self.objects.persistent_volume(pod, volume).await;
+        let persistent = persistent.map_err(|cause| VolumeError::setup(&volume.name, cause))?;
+        Ok(persistent.spec.as_ref().and_then(|spec| spec.access_modes.clone()).unwrap_or_default())
+    }
+
     /// Starts the task that writes projected volumes, unless it runs. The future waits for its first result.
     fn project(
         &self,

@@ -58,6 +58,7 @@ impl Worker {
             context: self.context(),
             sandbox: self.sandbox.clone(),
             volumes: self.volumes.clone(),
+            earlier: self.earlier.clone(),
             removal: self.removal.clone(),
             terminating: self.terminating.clone(),
         };

@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
+use super::EarlierPods;
 use super::actions::Done;
 use crate::config;
 use crate::devices;
@@ -41,6 +42,7 @@ pub(super) struct Operations {
     pub(super) context: PodContext,
     pub(super) sandbox: Option<Sandbox>,
     pub(super) volumes: PodVolumes,
+    pub(super) earlier: EarlierPods,
     pub(super) removal: Arc<Mutex<()>>,
     pub(super) terminating: CancellationToken,
 }
@@ -66,6 +68,8 @@ impl Operations {
                 Failure::new(MOUNT_ERROR, message)
             })?;
         }
+        let free = self.earlier.check(&self.pod, &self.volumes, &self.host.table).await;
+        free.map_err(|error| Failure::new(error.reason, error.message))?;
         let ready = self.volumes.setup(&self.pod, &self.context, &images).await;
         ready.map_err(|error| Failure::new(error.reason, error.message))
     }
