@@ -2,7 +2,8 @@
 //!
 //! - a response comes from the application that was asked;
 //! - no connection passes a NetworkPolicy that forbids it, or bypasses a gateway;
-//! - a single-writer pod has one writer, and a VIP at most one holder.
+//! - a single-writer pod has one writer, and a VIP at most one holder, except just after a pause or a silent switch;
+//! - a silence under 35 s ends no pod, and neither its Node nor a single-writer pod stops being ready.
 //!
 //! After each round of faults, and while they last, every client that can reach a live replica has to be served.
 //!
@@ -11,8 +12,14 @@
 
 #[path = "seeded/applications.rs"]
 mod applications;
+#[path = "seeded/bad_day.rs"]
+mod bad_day;
 #[path = "seeded/checker.rs"]
 mod checker;
+#[path = "seeded/connections.rs"]
+mod connections;
+#[path = "seeded/episode.rs"]
+mod episode;
 #[path = "seeded/features.rs"]
 mod features;
 #[path = "seeded/injector.rs"]
@@ -23,6 +30,8 @@ mod model;
 mod monitor;
 #[path = "seeded/schedule.rs"]
 mod schedule;
+#[path = "seeded/survivors.rs"]
+mod survivors;
 
 use std::time::{Duration, Instant};
 
@@ -30,19 +39,21 @@ use anyhow::{Context, Result};
 use litek8s_compat::{Cluster, eventually, litek8s, seed, within};
 use litek8s_lab::{Lab, LabOptions, Member, Role, Runtime};
 
+use episode::Episodes;
 use features::Deployed;
 use injector::Injector;
-use model::Sites;
+use model::{Fault, Sites};
 use monitor::Monitor;
 use schedule::{Schedule, Step};
 
-const SEED: u64 = 1598;
+const SEED: u64 = 4265;
 /// Two episodes have every kind of fault with [`SEED`].
 const MIN_EPISODES: usize = 2;
+/// With their seconds. In the pause the node of `archive` is found dead, and no stand-in gets ready.
+const FIRST_SILENCES: [(Fault, u64); 2] =
+    [(Fault::Paused(super::NODE_1), 11), (Fault::SilentSwitch(super::HOME), 5)];
 /// The time limit for clients to be served. `bench/` measures how long it takes.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// After this time, the log names the clients that were served last.
-const SLOW: Duration = Duration::from_secs(10);
 
 #[test]
 fn applications_answer_under_overlapping_faults() -> Result<()> {
@@ -50,6 +61,27 @@ fn applications_answer_under_overlapping_faults() -> Result<()> {
 }
 
 fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
+    with_cluster(name, sites, async |episodes, schedule| {
+        let begun = Instant::now();
+        for (fault, seconds) in FIRST_SILENCES {
+            episodes.harmless(&schedule.silence(fault, Duration::from_secs(seconds))).await?;
+        }
+        for _ in 0..MIN_EPISODES {
+            episodes.overlapping(&schedule.episode()).await?;
+        }
+        while begun.elapsed() < duration {
+            episodes.harmless(&schedule.any_silence()).await?;
+            episodes.overlapping(&schedule.episode()).await?;
+        }
+        Ok(())
+    })
+}
+
+fn with_cluster(
+    name: &str,
+    sites: Sites,
+    faults: impl AsyncFnOnce(&mut Episodes<'_, '_>, &mut Schedule) -> Result<()>,
+) -> Result<()> {
     let seed = seed("LITEK8S_FAULTS_SEED", SEED)?;
     println!("LITEK8S_FAULTS_SEED={seed}");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -63,6 +95,10 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     };
     let lab = Lab::builder(options).runtime(Runtime::Auto).lossy_disks().api_vip(features::api_vip::ADDRESS);
     let lab = if sites.home_servers { lab.sites() } else { lab };
+    let lab = match std::env::var_os("LITEK8S_FAULTS_OLD_AGENT") {
+        Some(program) => lab.agent_program(&model::NODE_3, std::fs::canonicalize(program)?),
+        None => lab,
+    };
     let cluster = runtime.block_on(Cluster::of(lab))?.load(&["busybox"])?;
     if sites.home_servers {
         remove_nodes_of_home_servers(&cluster)?;
@@ -77,14 +113,12 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
         eventually("the first write", || Ok(shared.path().join(app).metadata()?))?;
     }
 
-    let (mut schedule, begun) = (Schedule::new(seed, sites), Instant::now());
-    let episodes = (0..).take_while(|episode| *episode < MIN_EPISODES || begun.elapsed() < duration);
-    let mut steps = [Step::Settle].into_iter().chain(episodes.flat_map(|_| schedule.episode()));
     let monitor = Monitor::new(&cluster.lab, sites, &probes, shared.path());
-    let mut injector = Injector::new(&cluster);
+    let mut episodes = Episodes { cluster: &cluster, monitor: &monitor, injector: Injector::new(&cluster) };
     monitor
         .during(|| {
-            steps.try_for_each(|step| runtime.block_on(take(&step, &cluster, &mut injector, &monitor)))
+            runtime.block_on(episodes.take(&Step::Settle))?;
+            runtime.block_on(faults(&mut episodes, &mut Schedule::new(seed, sites)))
         })
         .with_context(|| format!("LITEK8S_FAULTS_SEED={seed}\n{}", describe(&cluster, &monitor)))?;
     cluster.passed()
@@ -100,43 +134,6 @@ fn remove_nodes_of_home_servers(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn take(
-    step: &Step,
-    cluster: &Cluster,
-    injector: &mut Injector<'_>,
-    monitor: &Monitor<'_>,
-) -> Result<()> {
-    let now = jiff::Timestamp::now();
-    match step {
-        Step::Begin(fault) | Step::End(fault) => {
-            println!("{now:.3} {step:?}");
-            // The checker counts a fault from before its injection until after its end.
-            let active = matches!(step, Step::Begin(_));
-            monitor.checker().set(fault, true);
-            injector.set(fault, active).await?;
-            monitor.checker().set(fault, active);
-        }
-        Step::ReplaceWriters(_) if !monitor.checker().model.has_quorum() => {}
-        Step::ReplaceWriters(node) => injector.replace_writers(node)?,
-        Step::Pause(duration) => tokio::time::sleep(*duration).await,
-        Step::Settle => {
-            let (begun, mut slowest) = (Instant::now(), String::new());
-            let served = within(SETTLE_TIMEOUT, "the clients", || match monitor.no_violation() {
-                Ok(()) => monitor.checker().settle().map(Ok).inspect_err(|error| slowest = error.to_string()),
-                Err(violation) => Ok(Err(violation)),
-            })??;
-            println!("{now:.3} {served} clients have to be served, and are after {:.1?}", begun.elapsed());
-            if begun.elapsed() > SLOW {
-                println!("until then {slowest}");
-            }
-            // The model expects these nodes to remember the endpoints that they have just used.
-            let online = monitor.checker().model.nodes_with_api();
-            online.iter().try_for_each(|node| super::await_checkpoint(cluster, node))?;
-        }
-    }
-    monitor.no_violation()
-}
-
 /// The faults and the running pods, and what the API says if it answers.
 fn describe(cluster: &Cluster, monitor: &Monitor<'_>) -> String {
     let get = ["get", "nodes,pods,vipaddresses,endpointslices", "-o", "wide", "--request-timeout=3s"];
@@ -146,13 +143,23 @@ fn describe(cluster: &Cluster, monitor: &Monitor<'_>) -> String {
     format!("faults: {:?}\nrunning: {}\n{objects}", checker.model.faults, pods.join(" "))
 }
 
-/// Together they last an hour, or `LITEK8S_FAULTS_MINUTES`.
+/// The bad day lasts an hour, or `LITEK8S_FAULTS_MINUTES`, and so do the others together.
 mod long {
     use super::*;
 
+    fn minutes() -> Result<u64> {
+        Ok(std::env::var("LITEK8S_FAULTS_MINUTES").map_or(Ok(60), |text| text.parse())?)
+    }
+
     fn duration() -> Result<Duration> {
-        let minutes: u64 = std::env::var("LITEK8S_FAULTS_MINUTES").map_or(Ok(60), |text| text.parse())?;
-        Ok(Duration::from_secs(minutes * 60 / 3))
+        Ok(Duration::from_secs(minutes()? * 60 / 3))
+    }
+
+    #[test]
+    fn applications_answer_on_a_bad_day() -> Result<()> {
+        with_cluster("badday", Sites::in_cloud(1), async |episodes, schedule| {
+            bad_day::endure(episodes, schedule, minutes()?).await
+        })
     }
 
     #[test]

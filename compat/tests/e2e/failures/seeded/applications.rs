@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `shop` | a DaemonSet | has a VIP and a LoadBalancer port; its pods are the clients inside |
 //! | `wiki` | a Deployment | has a VIP and a LoadBalancer port |
+//! | `archive` | a Deployment of one replica | starts slowly, has a VIP, and echoes on long connections |
 //! | `vault` | a Deployment | admits only `shop`, by a NetworkPolicy |
 //! | `guest` | a DaemonSet | keeps trying `vault` |
 //! | `vpn` | a gateway in the cloud | leads to an office, which the default route would reach too |
@@ -18,9 +19,15 @@ use serde_json::{Value, json};
 
 use super::features::FeatureClient;
 use super::model::{Sites, home_of};
-use crate::failures::{NODE_1, NODE_2, gateway, home_vip_network, service, web_template, workload};
+use crate::failures::{
+    CLOUD, NODE_1, NODE_2, WEB_SERVER, gateway, home_vip_network, service, web_template, workload,
+};
 
-pub(super) const VIPS: [&str; 2] = ["10.99.0.50", "10.99.0.51"];
+pub(super) const VIPS: [&str; 3] = ["10.99.0.50", "10.99.0.51", ARCHIVE_VIP];
+pub(super) const ARCHIVE: &str = "archive";
+const ARCHIVE_VIP: &str = "10.99.0.55";
+/// `archive` sends a line with its pod's name there, and then echoes.
+pub(super) const ECHO_PORT: u16 = 7;
 pub(super) const WRITERS: [&str; 2] = ["ledger", "journal"];
 pub(super) const GATEWAY: &str = "vpn";
 /// The first cloud machine, which has the gateway's pod.
@@ -74,6 +81,7 @@ pub(super) fn office(cluster: &Cluster) -> Result<Background> {
 pub(super) fn deploy(cluster: &Cluster, sites: Sites, laptop: &Member, shared: &Path) -> Result<Vec<Probe>> {
     home_vip_network(cluster)?;
     cluster.kubectl.apply(POLICY)?;
+    cluster.kubectl.apply(&archive().to_string())?;
     gateway(cluster, "172.30.0.0/16", 1, json!({"kubernetes.io/hostname": "server"}))?;
     for (kind, app) in
         [("DaemonSet", "shop"), ("DaemonSet", "guest"), ("Deployment", "wiki"), ("Deployment", "vault")]
@@ -94,6 +102,11 @@ pub(super) fn deploy(cluster: &Cluster, sites: Sites, laptop: &Member, shared: &
         probe(Client::Laptop(laptop.clone()), app, vip);
         sites.nodes().into_iter().for_each(|node| probe(Client::Pod(node), app, &address));
     }
+    let ports = json!([{"name": "web", "port": 80}, {"name": "echo", "port": ECHO_PORT}]);
+    let archive = service(cluster, ARCHIVE, ARCHIVE, json!({"externalIPs": [ARCHIVE_VIP], "ports": ports}))?;
+    probe(Client::Laptop(laptop.clone()), ARCHIVE, ARCHIVE_VIP);
+    probe(Client::Pod(NODE_2), ARCHIVE, &archive);
+    probe(Client::Pod(CLOUD), ARCHIVE, &archive);
     let vault = service(cluster, "vault", "vault", json!({}))?;
     for node in sites.nodes() {
         probe(Client::Pod(node.clone()), "vault", &vault);
@@ -106,15 +119,31 @@ pub(super) fn deploy(cluster: &Cluster, sites: Sites, laptop: &Member, shared: &
     Ok(probes)
 }
 
-/// The pod prefers a node with a neighbour, because only such a node is ever found dead.
+fn archive() -> Value {
+    let mut template = preferring(&NODE_1, web_template(ARCHIVE));
+    let script = format!("sleep 15; nc -ll -p {ECHO_PORT} -e /bin/sh -c 'hostname; exec cat' & {WEB_SERVER}");
+    let container = &mut template["spec"]["containers"][0];
+    container["args"] = json!(["sh", "-c", script]);
+    container["readinessProbe"] = json!({"tcpSocket": {"port": 80}, "periodSeconds": 1});
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": ARCHIVE},
+        "spec": {"selector": {"matchLabels": {"app": ARCHIVE}}, "template": template},
+    })
+}
+
 fn writer_template(app: &str, node: &Member, shared: &Path) -> Value {
     let mut template = web_template(app);
     let spec = &mut template["spec"];
     spec["volumes"] = json!([{"name": "data", "hostPath": {"path": shared}}]);
     spec["containers"][0]["args"] = json!(["sh", "-c", WRITER, app]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
+    preferring(node, template)
+}
+
+/// Single pods prefer a node with a neighbour, because only such a node is ever found dead.
+fn preferring(node: &Member, mut template: Value) -> Value {
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node.to_string()]});
-    spec["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
+    template["spec"]["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
         json!([{"weight": 100, "preference": {"matchExpressions": [on_node]}}]);
     template
 }

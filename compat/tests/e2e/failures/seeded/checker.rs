@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use litek8s_lab::Running;
 
-use super::applications::{CLOUD_ADDRESS, Client, GATEWAY, Probe, WRITERS};
+use super::applications::{ARCHIVE, CLOUD_ADDRESS, Client, GATEWAY, Probe, WRITERS};
 use super::model::{Fault, Model, Replica, Sites, app_of};
-use crate::failures::CLOUD;
+use crate::failures::{CLOUD, NODE_1, NODE_2};
 
 /// A client is served when this many requests in a row were answered. With one dead endpoint of four, one attempt in
 /// 5,000 has them.
@@ -27,6 +27,9 @@ struct Responses {
 pub(super) struct Checker<'a> {
     pub(super) model: Model,
     pub(super) pods: BTreeMap<Replica, Running>,
+    pub(super) ever_ran: BTreeSet<Replica>,
+    /// The VIPs that both nodes hold, from a fault that hides a holder until the nodes have had time to meet.
+    conflicts: Option<BTreeSet<&'static str>>,
     /// Counts the changes of the faults.
     pub(super) generation: u64,
     probes: &'a [Probe],
@@ -36,11 +39,22 @@ pub(super) struct Checker<'a> {
 impl<'a> Checker<'a> {
     pub(super) fn new(sites: Sites, probes: &'a [Probe]) -> Self {
         let responses = vec![Responses::default(); probes.len()];
-        Self { model: Model::new(sites), pods: BTreeMap::new(), generation: 0, probes, responses }
+        Self {
+            model: Model::new(sites),
+            pods: BTreeMap::new(),
+            ever_ran: BTreeSet::new(),
+            conflicts: None,
+            generation: 0,
+            probes,
+            responses,
+        }
     }
 
     pub(super) fn set(&mut self, fault: &Fault, active: bool) {
         self.model.set(fault, active);
+        if fault.hides_holder() {
+            self.conflicts.get_or_insert_default();
+        }
         self.generation += 1;
         self.responses.fill(Responses::default());
     }
@@ -69,6 +83,16 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
+    /// Fails for two holders that no fault excuses.
+    pub(super) fn record_holders(&mut self, vip: &'static str, both: bool) -> Result<()> {
+        if both {
+            self.conflicts.as_mut().with_context(|| format!("both nodes hold {vip}"))?.insert(vip);
+        } else if let Some(conflicts) = &mut self.conflicts {
+            conflicts.remove(vip);
+        }
+        Ok(())
+    }
+
     pub(super) fn is_served(&self, index: usize) -> bool {
         self.responses[index].streak >= STREAK
     }
@@ -83,6 +107,14 @@ impl<'a> Checker<'a> {
         });
         let unserved = unserved.collect::<Vec<_>>().concat();
         ensure!(unserved.is_empty(), "not served:{unserved}");
+        if self.model.reaches(&NODE_1, &NODE_2) {
+            ensure!(
+                self.conflicts.as_ref().is_none_or(BTreeSet::is_empty),
+                "both nodes hold {:?}",
+                self.conflicts
+            );
+            self.conflicts = None;
+        }
         if self.model.faults.is_empty() {
             for app in WRITERS {
                 ensure!(self.replicas(app).len() == 1, "{app} runs as {:?}", self.replicas(app));
@@ -102,6 +134,8 @@ impl<'a> Checker<'a> {
     fn is_due(&self, probe: &Probe) -> bool {
         let replicas = self.replicas(probe.app);
         match &probe.client {
+            // Each round would otherwise wait for its start.
+            _ if probe.app == ARCHIVE => self.model.faults.is_empty(),
             Client::Pod(node) => self.model.must_serve(node, &replicas),
             Client::Internet => self.model.must_serve(&CLOUD, &replicas),
             Client::Laptop(_) => self.model.must_serve_vip(&replicas),
@@ -127,6 +161,20 @@ pub(super) fn one_writer_at_a_time(file: &str) -> Result<()> {
 }
 
 #[test]
+fn two_holders_are_excused_only_until_clients_are_served_after_a_pause() {
+    let mut checker = Checker::new(Sites::in_cloud(1), &[]);
+    checker.set(&Fault::ServerDown(CLOUD), true);
+    assert!(checker.record_holders("vip", true).is_err());
+    checker.set(&Fault::Paused(NODE_1), true);
+    checker.set(&Fault::Paused(NODE_1), false);
+    for both in [true, false] {
+        checker.record_holders("vip", both).unwrap();
+        assert_eq!(checker.settle().is_err(), both);
+    }
+    assert!(checker.record_holders("vip", true).is_err());
+}
+
+#[test]
 fn each_kind_of_violation_is_found() {
     let probes = [(Client::Internet, "shop"), (Client::Guest(CLOUD), "vault"), (Client::Pod(CLOUD), GATEWAY)]
         .map(|(client, app)| Probe { client, app, target: String::new() });
@@ -137,7 +185,7 @@ fn each_kind_of_violation_is_found() {
     assert!(one_writer_at_a_time("a\na\nb\nb\n").is_ok());
     assert!(one_writer_at_a_time("a\nb\na\n").is_err());
 
-    checker.set(&Fault::PowerOff(crate::failures::NODE_1), true);
+    checker.set(&Fault::PowerOff(NODE_1), true);
     checker.pods.insert(Replica { node: CLOUD, name: "shop-a".to_owned() }, Running { pid: 0, started: 0 });
     for _ in 0..STREAK {
         assert!(checker.settle().is_err());

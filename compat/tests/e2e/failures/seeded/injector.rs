@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use litek8s_compat::{Cluster, eventually};
-use litek8s_lab::{Member, Role, Stopped};
+use litek8s_lab::{Member, Role, Segment, Stopped};
 
 use super::applications::WRITERS;
 use super::model::{Fault, HOMES};
@@ -30,6 +30,11 @@ impl<'a> Injector<'a> {
             }
             (Fault::Starved(node), true) => drop(self.starved.insert(node.clone(), lab.freeze(node)?)),
             (Fault::Starved(node), false) => drop(self.starved.remove(node)),
+            (Fault::Paused(node), true) => lab.pause(node).await?,
+            (Fault::Paused(node), false) => lab.resume(node).await?,
+            (Fault::PoorLine(_), true) => {}
+            (Fault::PoorLine(home), false) => lab.unshape(home).await?,
+            (Fault::SilentSwitch(home), _) => self.silence_switch(home, active)?,
             (Fault::LineCut(home), true) => lab.cut_line(home).await?,
             (Fault::LineCut(home), false) => lab.restore_line(home).await?,
             (Fault::InboundLost(home), _) => self.filter(home, "inbound", "iifname eth0", active)?,
@@ -61,14 +66,24 @@ impl<'a> Injector<'a> {
         kubectl(&["uncordon", &node.to_string()]).map(drop)
     }
 
+    /// One rule stops all ports at the same moment.
+    fn silence_switch(&self, home: &Member, active: bool) -> Result<()> {
+        let Member::Home(number) = home else { bail!("{home} has no switch") };
+        let table = format!("table bridge {}", Segment::Home(*number).bridge());
+        self.drop_forwarded(&Member::Lan, &table, &format!("iifname \"h{number}-*\""), active)
+    }
+
     /// Drops packets in a table of its own on a home's router, which no node's boot resets.
     fn filter(&self, home: &Member, name: &str, packets: &str, active: bool) -> Result<()> {
-        let table = format!("table ip fault-{name}");
+        self.drop_forwarded(home, &format!("table ip fault-{name}"), packets, active)
+    }
+
+    fn drop_forwarded(&self, member: &Member, table: &str, packets: &str, active: bool) -> Result<()> {
         let command = if active {
             format!("{table} {{ chain lost {{ type filter hook forward priority 0; {packets} drop; }}; }}")
         } else {
             format!("delete {table}")
         };
-        self.cluster.run(home, &["nft", &command]).map(drop)
+        self.cluster.run(member, &["nft", &command]).map(drop)
     }
 }

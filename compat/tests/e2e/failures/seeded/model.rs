@@ -9,7 +9,7 @@ use crate::failures::{CLOUD, HOME, NODE_1, NODE_2};
 
 pub(super) const HOMES: [Member; 2] = [HOME, Member::Home(2)];
 /// The only node of the second home.
-const NODE_3: Member = Member::Node(3);
+pub(super) const NODE_3: Member = Member::Node(3);
 
 /// Two homes whose NATs allow no direct path, and cloud machines that are servers, relays and nodes.
 #[derive(Debug, Clone, Copy)]
@@ -52,9 +52,15 @@ pub(super) enum Fault {
     AgentDown(Member),
     /// Only the machine's kernel runs.
     Starved(Member),
+    /// The machine runs nothing and answers nobody, and then goes on.
+    Paused(Member),
     /// The API server is killed, and its machine keeps relaying.
     ServerDown(Member),
     LineCut(Member),
+    /// A home's line is slow or lossy, as the steps that follow shape it.
+    PoorLine(Member),
+    /// No frame passes in a home. The schedule ends it before clients have to be served.
+    SilentSwitch(Member),
     InboundLost(Member),
     OutboundLost(Member),
     /// No UDP passes between the homes and a cloud machine, whose API they still reach.
@@ -67,10 +73,24 @@ impl Fault {
         self == other || self.machine().is_some_and(|machine| other.machine() == Some(machine))
     }
 
+    /// Whether a VIP's holder may come back from it without knowing that it has a successor.
+    pub(super) fn hides_holder(&self) -> bool {
+        matches!(self, Self::Paused(Member::Node(1 | 2)) | Self::SilentSwitch(_))
+    }
+
     fn machine(&self) -> Option<&Member> {
         match self {
-            Self::PowerOff(it) | Self::AgentDown(it) | Self::Starved(it) | Self::ServerDown(it) => Some(it),
-            Self::LineCut(_) | Self::InboundLost(_) | Self::OutboundLost(_) | Self::RelayBlocked(_) => None,
+            Self::PowerOff(it)
+            | Self::AgentDown(it)
+            | Self::Starved(it)
+            | Self::Paused(it)
+            | Self::ServerDown(it) => Some(it),
+            Self::LineCut(_)
+            | Self::PoorLine(_)
+            | Self::SilentSwitch(_)
+            | Self::InboundLost(_)
+            | Self::OutboundLost(_)
+            | Self::RelayBlocked(_) => None,
         }
     }
 }
@@ -89,7 +109,7 @@ pub(super) fn app_of(pod: &str) -> &str {
 
 #[derive(Debug)]
 pub(super) struct Model {
-    sites: Sites,
+    pub(super) sites: Sites,
     pub(super) faults: BTreeSet<Fault>,
     /// The replicas that each node has used, and so has to remember without a server, also over a boot. The value is
     /// whether the servers may have withdrawn the replica since, which the node learns with its next contact.
@@ -128,30 +148,30 @@ impl Model {
         self.faults.is_empty() || replicas.iter().any(|it| self.reaches(node, &it.node) && can_know(it))
     }
 
-    /// The same for a VIP of the first home, which any of its nodes with power may hold.
+    /// The same for a VIP of the first home, which any of its running nodes may hold.
     pub(super) fn must_serve_vip(&self, replicas: &[&Replica]) -> bool {
-        let nodes: Vec<Member> = [NODE_1, NODE_2].into_iter().filter(|node| self.has_power(node)).collect();
+        let nodes: Vec<Member> = [NODE_1, NODE_2].into_iter().filter(|node| self.is_running(node)).collect();
         !nodes.is_empty() && nodes.iter().all(|node| self.must_serve(node, replicas))
     }
 
-    pub(super) fn has_power(&self, node: &Member) -> bool {
-        self.is_free(node, &[Fault::PowerOff])
+    pub(super) fn is_running(&self, node: &Member) -> bool {
+        self.is_free(node, &[Fault::PowerOff, Fault::Paused])
     }
 
     pub(super) fn is_healthy(&self, node: &Member) -> bool {
-        self.is_free(node, &[Fault::PowerOff, Fault::Starved, Fault::AgentDown])
+        self.is_free(node, &[Fault::PowerOff, Fault::Paused, Fault::Starved, Fault::AgentDown])
     }
 
     pub(super) fn has_quorum(&self) -> bool {
         let has_second_vote = !self.sites.home_servers || self.has_line(&NODE_1) || self.has_line(&NODE_3);
         has_second_vote
             && self.most_servers(|server| {
-                self.is_free(server, &[Fault::PowerOff, Fault::Starved, Fault::ServerDown])
+                self.is_free(server, &[Fault::PowerOff, Fault::Paused, Fault::Starved, Fault::ServerDown])
             })
     }
 
     pub(super) fn has_cloud_server(&self) -> bool {
-        let faults = [Fault::PowerOff, Fault::Starved, Fault::ServerDown];
+        let faults = [Fault::PowerOff, Fault::Paused, Fault::Starved, Fault::ServerDown];
         self.sites.servers().iter().any(|server| home_of(server).is_none() && self.is_free(server, &faults))
     }
 
@@ -164,7 +184,8 @@ impl Model {
     }
 
     fn has_line(&self, node: &Member) -> bool {
-        let faults = [Fault::LineCut, Fault::InboundLost, Fault::OutboundLost];
+        let faults =
+            [Fault::LineCut, Fault::PoorLine, Fault::SilentSwitch, Fault::InboundLost, Fault::OutboundLost];
         home_of(node).is_none_or(|home| self.is_free(&home, &faults))
     }
 

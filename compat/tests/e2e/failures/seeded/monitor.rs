@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(300);
 
 pub(super) struct Monitor<'a> {
     pub(super) lab: &'a Lab,
-    probes: &'a [Probe],
+    pub(super) probes: &'a [Probe],
     shared: &'a Path,
     checker: Mutex<Checker<'a>>,
     violation: OnceLock<anyhow::Error>,
@@ -88,20 +88,28 @@ impl<'a> Monitor<'a> {
     }
 
     fn request(&self, probe: &Probe) -> Result<String> {
-        let from = match &probe.client {
-            Client::Pod(node) | Client::Loopback(node) => self.pod_network(node, "shop")?,
-            Client::Laptop(host) => self.lab.namespace(host)?,
-            Client::Internet => self.lab.namespace(&Member::Outside)?,
-            Client::Feature(client) => return client.request(self, &probe.target),
-            Client::Guest(node) => {
-                let address = probe.target.parse()?;
-                self.pod_network(node, "guest")?.run(|| TcpStream::connect_timeout(&address, INTERVAL))??;
-                return Ok(String::new());
-            }
-        };
+        if let Client::Feature(client) = &probe.client {
+            return client.request(self, &probe.target);
+        }
+        let from = self.network(&probe.client)?;
+        if let Client::Guest(_) = probe.client {
+            let address = probe.target.parse()?;
+            from.run(|| TcpStream::connect_timeout(&address, INTERVAL))??;
+            return Ok(String::new());
+        }
         let body = get(&from, &probe.target)?;
         ensure!(!body.is_empty(), "the pod ended between the head and the body");
         Ok(body)
+    }
+
+    pub(super) fn network(&self, client: &Client) -> Result<Netns> {
+        match client {
+            Client::Pod(node) | Client::Loopback(node) => self.pod_network(node, "shop"),
+            Client::Guest(node) => self.pod_network(node, "guest"),
+            Client::Laptop(host) => self.lab.namespace(host),
+            Client::Internet => self.lab.namespace(&Member::Outside),
+            Client::Feature(client) => bail!("{client:?} has its own way"),
+        }
     }
 
     pub(super) fn pod_network(&self, node: &Member, app: &str) -> Result<Netns> {
@@ -121,6 +129,7 @@ impl<'a> Monitor<'a> {
                 pods.insert(Replica { node: node.clone(), name }, process);
             }
         }
+        self.checker().ever_ran.extend(pods.keys().cloned());
         self.checker().pods = pods;
         WRITERS
             .iter()
@@ -131,12 +140,15 @@ impl<'a> Monitor<'a> {
         for vip in VIPS {
             let holds = |node: &Member| {
                 let bind = |network: Netns| matches!(network.run(|| UdpSocket::bind((vip, 0))), Ok(Ok(_)));
-                self.checker().model.has_power(node) && self.lab.namespace(node).is_ok_and(bind)
+                self.checker().model.is_running(node) && self.lab.namespace(node).is_ok_and(bind)
             };
             let generation = self.checker().generation;
             // The first node is asked again, because the VIP may move between two questions.
             let both = [NODE_1, NODE_2, NODE_1].iter().all(holds);
-            ensure!(!both || self.checker().generation != generation, "both nodes hold {vip}");
+            let mut checker = self.checker();
+            if checker.generation == generation {
+                checker.record_holders(vip, both)?;
+            }
         }
         Ok(())
     }

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use litek8s_lab::Member;
+use litek8s_lab::{Direction, Member, Shape};
 
-use super::model::{Fault, HOMES, Sites};
+use super::model::{Fault, HOMES, NODE_3, Sites};
+use crate::failures::{HOME, NODE_1, NODE_2};
 use crate::soak::Random;
 
 /// The rounds between two states without a fault. They end before the five minutes after which Kubernetes replaces any
 /// pod of a silent node.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 3;
 /// The most faults at a time.
 const MAX_FAULTS: usize = 3;
 /// How often a flapping line returns.
 const FLAPS: usize = 3;
+const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
@@ -21,6 +23,8 @@ pub(super) enum Step {
     End(Fault),
     /// An administrator deletes the single-writer pods of a machine that is off, so that they start elsewhere.
     ReplaceWriters(Member),
+    /// Changes the line of a home, during its [`Fault::PoorLine`].
+    Shape(Member, Direction, Shape),
     Pause(Duration),
     /// Nothing changes until all clients are served that have to be.
     Settle,
@@ -32,9 +36,11 @@ enum Kind {
     Reboot,
     AgentDown,
     Starved,
+    Paused,
     ServerDown,
     LineCut,
     Flap,
+    PoorLine,
     OneWay,
     RelayBlocked,
 }
@@ -73,11 +79,70 @@ impl Schedule {
         std::mem::take(&mut self.steps)
     }
 
+    /// An episode of a single fault.
+    pub(super) fn silence(&mut self, fault: Fault, duration: Duration) -> Vec<Step> {
+        self.blip(fault, duration);
+        self.steps.push(Step::Settle);
+        std::mem::take(&mut self.steps)
+    }
+
+    /// A node, a line or a switch is silent for less than 35 s.
+    pub(super) fn any_silence(&mut self) -> Vec<Step> {
+        let (fault, millis) = (self.silent_part(), 1000 + self.random.below(33_000));
+        self.silence(fault, Duration::from_millis(millis))
+    }
+
+    fn silent_part(&mut self) -> Fault {
+        let (node, home) = (self.pick(&[NODE_1, NODE_3]), self.pick(&HOMES));
+        self.pick(&[Fault::Paused(node), Fault::LineCut(home), Fault::SilentSwitch(HOME)])
+    }
+
+    /// About a minute in which the delay of one line jumps, the other loses frames in one direction, and one blip occurs.
+    pub(super) fn bad_minute(&mut self, with_death: bool) -> Vec<Step> {
+        let [slow, lossy] = self.pick(&[[0, 1], [1, 0]]).map(|index: usize| HOMES[index].clone());
+        let (direction, death) = (self.pick(&[Direction::Up, Direction::Down]), Fault::PowerOff(NODE_2));
+        self.steps.extend(HOMES.map(Fault::PoorLine).map(Step::Begin));
+        self.steps.push(Step::Shape(lossy, direction, Shape::default().loss_percent(20)));
+        self.jump(&slow);
+        self.steps.extend(with_death.then(|| Step::Begin(death.clone())));
+        self.jump(&slow);
+        let fault = self.silent_part();
+        let seconds: u32 = self.pick(&[1, 3, 8]);
+        self.blip(fault, seconds * SECOND);
+        self.jump(&slow);
+        self.steps.extend(HOMES.map(Fault::PoorLine).map(Step::End));
+        if with_death {
+            self.steps.extend([Step::Settle, Step::End(death)]);
+        }
+        self.steps.push(Step::Settle);
+        std::mem::take(&mut self.steps)
+    }
+
+    fn blip(&mut self, fault: Fault, duration: Duration) {
+        self.steps.extend([Step::Begin(fault.clone()), Step::Pause(duration), Step::End(fault)]);
+    }
+
+    /// Changes a line's delay four times in 16 s.
+    fn jump(&mut self, home: &Member) {
+        for _ in 0..4 {
+            let shape = self.any_delay();
+            self.steps.extend([Step::Shape(home.clone(), Direction::Both, shape), Step::Pause(4 * SECOND)]);
+        }
+    }
+
+    /// Half of a round trip between 20 ms and 2 s.
+    fn any_delay(&mut self) -> Shape {
+        Shape::default().delay(Duration::from_millis(self.pick(&[10, 10, 150, 500, 1000])))
+    }
+
     fn begin_any(&mut self) {
-        use Kind::{AgentDown, Flap, LineCut, OneWay, PowerOff, Reboot, RelayBlocked, ServerDown, Starved};
+        use Kind::{
+            AgentDown, Flap, LineCut, OneWay, Paused, PoorLine, PowerOff, Reboot, RelayBlocked, ServerDown,
+            Starved,
+        };
         if self.kinds.is_empty() {
-            self.kinds = vec![PowerOff, PowerOff, Reboot, AgentDown, Starved];
-            self.kinds.extend([ServerDown, LineCut, Flap, OneWay, RelayBlocked]);
+            self.kinds = vec![PowerOff, PowerOff, Reboot, AgentDown, Starved, Paused];
+            self.kinds.extend([ServerDown, LineCut, Flap, PoorLine, OneWay, RelayBlocked]);
         }
         let index = self.below(self.kinds.len());
         let kind = self.kinds.swap_remove(index);
@@ -87,6 +152,8 @@ impl Schedule {
             PowerOff | Reboot => Fault::PowerOff(node.clone()),
             AgentDown => Fault::AgentDown(node.clone()),
             Starved => Fault::Starved(node.clone()),
+            Paused => Fault::Paused(node.clone()),
+            PoorLine => Fault::PoorLine(home),
             ServerDown => Fault::ServerDown(server),
             LineCut | Flap => Fault::LineCut(home),
             OneWay => self.pick(&[Fault::InboundLost(home.clone()), Fault::OutboundLost(home)]),
@@ -98,8 +165,13 @@ impl Schedule {
         for _ in 0..if kind == Flap { FLAPS } else { 1 } {
             self.active.push(fault.clone());
             self.steps.push(Step::Begin(fault.clone()));
+            if let Fault::PoorLine(home) = &fault {
+                let shape = self.any_delay().rate_kbit(2000).loss_percent(10);
+                self.steps
+                    .extend([Step::Shape(home.clone(), Direction::Both, shape), Step::Pause(2 * SECOND)]);
+            }
             self.pause(3000);
-            if matches!(kind, Flap | Reboot) {
+            if matches!(kind, Flap | Reboot | PoorLine) {
                 self.end(self.active.len() - 1);
             }
         }
@@ -129,6 +201,13 @@ impl Schedule {
     fn pick<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())].clone()
     }
+}
+
+#[test]
+fn the_default_seed_has_every_kind_of_fault() {
+    let mut schedule = Schedule::new(super::SEED, Sites::in_cloud(1));
+    (0..super::MIN_EPISODES).for_each(|_| drop(schedule.episode()));
+    assert!(schedule.kinds.is_empty(), "{:?}", schedule.kinds);
 }
 
 #[test]
