@@ -19,8 +19,12 @@ mod wireguard;
 #[path = "simulation/world.rs"]
 mod world;
 
+#[path = "simulation/bad_lines.rs"]
+mod bad_lines;
 #[path = "simulation/cases.rs"]
 mod cases;
+#[path = "simulation/isolation.rs"]
+mod isolation;
 #[path = "simulation/outages.rs"]
 mod outages;
 

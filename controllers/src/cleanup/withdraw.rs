@@ -16,7 +16,7 @@ const MESSAGE: &str = "the controllers and agents were uninstalled";
 /// The label of a Node whose agent does not belong to the chart.
 const LABEL_OWN_AGENT: &str = "litek8s.dev/agent";
 /// The reasons with which agents write the standard condition `NetworkUnavailable`.
-const NETWORK_REASONS: [&str; 2] = ["InMesh", "NoWireGuard"];
+const NETWORK_REASONS: [&str; 3] = ["InMesh", "NoWireGuard", "NoMeshPath"];
 
 /// One request. Each patch names the `resourceVersion` that it was made for.
 #[derive(Debug, PartialEq, Eq)]

@@ -82,7 +82,8 @@ impl<'a> Member<'a> {
     pub(super) fn excluded(&self) -> Option<(&'a str, &'a str)> {
         let conflict =
             self.holds(names::CONDITION_MESH_CONFLICT).map(|(_, message)| ("MeshConflict", message));
-        conflict.or_else(|| self.holds("NetworkUnavailable"))
+        // A node without a path is a member, and its paths are diagnosed one by one.
+        conflict.or_else(|| self.holds("NetworkUnavailable").filter(|(reason, _)| *reason != "NoMeshPath"))
     }
 
     pub(super) fn is_in_mesh(&self) -> bool {

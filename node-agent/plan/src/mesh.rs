@@ -24,6 +24,7 @@ mod fit;
 mod path;
 mod pulse;
 mod punch;
+mod timeout;
 
 mod navigator;
 

@@ -39,6 +39,8 @@ pub(crate) struct Seen {
     pub(crate) relay: bool,
     /// Whether an API server runs on it.
     pub(crate) server: bool,
+    /// Whether its condition `Ready` is true. It is not saved.
+    pub(crate) ready: bool,
     /// The controller's route to each of its peers.
     pub(crate) routes: Routes,
     /// The relays that replace those of the routes when they fail.
@@ -97,6 +99,7 @@ impl Seen {
             external,
             relay,
             server,
+            ready: condition(node, "Ready").is_some_and(|found| found.status == "True"),
             routes,
             standbys,
             reports,
@@ -115,9 +118,7 @@ fn only_ours(node: &Node) -> Node {
     let mut labels: Option<BTreeMap<String, String>> = ours(names::LABEL_RELAY, node.labels());
     let server = node.labels().get_key_value(names::LABEL_CONTROL_PLANE);
     labels.get_or_insert_default().extend(server.map(|(name, text)| (name.clone(), text.clone())));
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let nat = conditions.into_iter().flatten().find(|found| found.type_ == names::CONDITION_BEHIND_NAT);
-    let nat = nat.map(|found| NodeCondition {
+    let nat = condition(node, names::CONDITION_BEHIND_NAT).map(|found| NodeCondition {
         type_: found.type_.clone(),
         status: found.status.clone(),
         reason: found.reason.clone(),
@@ -139,9 +140,12 @@ fn only_ours(node: &Node) -> Node {
     }
 }
 
+fn condition<'a>(node: &'a Node, type_: &str) -> Option<&'a NodeCondition> {
+    node.status.as_ref()?.conditions.as_ref()?.iter().find(|found| found.type_ == type_)
+}
+
 fn nat(node: &Node) -> NatClass {
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let found = conditions.into_iter().flatten().find(|found| found.type_ == names::CONDITION_BEHIND_NAT);
+    let found = condition(node, names::CONDITION_BEHIND_NAT);
     found.and_then(|found| found.reason.as_deref()).map(NatClass::of_reason).unwrap_or_default()
 }
 

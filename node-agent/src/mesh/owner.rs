@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ipnet::IpNet;
-use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, names};
+use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, PathState, names};
 use litek8s_daemon::backoff::Exponential;
 use litek8s_plan::PeerKey;
 use litek8s_plan::mesh::{
@@ -71,6 +71,8 @@ pub(super) struct Owner<'a> {
     uid: Option<String>,
     begun: Instant,
     rejected: Vec<Rejected>,
+    /// The larger part of the mesh, while this node reports that it has no path to it.
+    isolated_from: Vec<String>,
     /// The time of the next full pass.
     full: Instant,
     nat: NatClass,
@@ -115,6 +117,7 @@ impl<'a> Owner<'a> {
             uid: None,
             begun: Instant::now(),
             rejected: Vec::new(),
+            isolated_from: Vec::new(),
             full: Instant::now(),
             nat: NatClass::Unknown,
             external: means.external.iter().copied().collect(),
@@ -257,9 +260,10 @@ impl<'a> Owner<'a> {
             Some(holder) => {
                 says.broken(&format!("Node {holder}, which is older, has the same WireGuard key"));
             }
-            None if self.retry.is_none() => says.works(self.ground.plane.carrier()),
             // While a retry is pending, the earlier report stays. If it fails too, the new error is reported.
-            None => {}
+            None if self.retry.is_some() => {}
+            None if self.isolated_from.is_empty() => says.works(self.ground.plane.carrier()),
+            None => says.isolated(&self.isolated_from, self.means.port),
         }
     }
 
@@ -322,6 +326,8 @@ impl<'a> Owner<'a> {
         self.resolver.want(&members);
         navigator
             .set_relays(self.nodes.iter().filter(|node| node.relay).map(|node| node.name.clone()).collect());
+        navigator
+            .set_ready(self.nodes.iter().filter(|node| node.ready).map(|node| node.name.clone()).collect());
         navigator.set_members(now, members, own.routes, &own.standbys);
         self.last.save_if_members_changed(self.nodes.iter());
         let reported = self.nodes.seen_at(&self.means.node);
@@ -434,6 +440,7 @@ impl<'a> Owner<'a> {
             }
             // On a busy machine an answer may have been waiting for this task. It must be processed before its probe is
             // judged as lost.
+            let now = self.now();
             self.take_answers(None);
             let Some(navigator) = &mut self.navigator else { return };
             let tasks = navigator.poll(now, &self.device);
@@ -447,7 +454,12 @@ impl<'a> Owner<'a> {
             self.carry_out(punches);
         }
         let around = self.navigator.as_ref().map(|navigator| navigator.surroundings().own.clone());
-        if let Some((nat, seen)) = self.scout.look(&self.observers(), &around.unwrap_or_default(), self.nat) {
+        let paths = self.navigator.iter().flat_map(Navigator::paths);
+        let rtt = paths.filter(|path| path.state == PathState::Direct).filter_map(|path| path.rtt).max();
+        let rtt = Duration::from_millis(rtt.unwrap_or_default());
+        if let Some((nat, seen)) =
+            self.scout.look(&self.observers(), &around.unwrap_or_default(), self.nat, rtt)
+        {
             if nat != self.nat {
                 tracing::info!(nat = nat.reason(), "classified this node's NAT");
                 self.nat = nat;
@@ -609,11 +621,15 @@ impl<'a> Owner<'a> {
         send_if_changed(&self.means.results, Some(results.collect()));
     }
 
-    fn report(&self) {
+    fn report(&mut self) {
         // Until then the Node still holds the report of the earlier agent.
         let Some(navigator) = self.navigator.as_ref().filter(|navigator| navigator.is_listed()) else {
             return;
         };
+        if navigator.isolated_from() != self.isolated_from {
+            self.isolated_from = navigator.isolated_from().to_vec();
+            self.says.send_modify(|says| self.judge(says));
+        }
         let texts = [
             (names::ANNOTATION_WIREGUARD_PEERS, navigator.reports().to_string()),
             (names::ANNOTATION_WIREGUARD_PUNCH, navigator.punches().to_string()),

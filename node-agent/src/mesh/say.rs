@@ -1,5 +1,6 @@
 //! The mesh's annotations and conditions on the Node object, and the task that writes them.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -36,6 +37,15 @@ impl Says {
     pub(crate) fn works(&mut self, carrier: Carrier) {
         let message = format!("WireGuard carries the pods' packets ({carrier})");
         self.set(NETWORK_UNAVAILABLE, ConditionStatus::False, "InMesh", message);
+    }
+
+    /// Reports that the node has no path to these peers, the larger part of the mesh. That keeps new pods off it.
+    pub(crate) fn isolated(&mut self, peers: &[String], port: u16) {
+        let message = format!(
+            "no path leads to {}, directly or through a relay: allow UDP port {port} between this node and a relay",
+            list(peers)
+        );
+        self.set(NETWORK_UNAVAILABLE, ConditionStatus::True, "NoMeshPath", message);
     }
 
     /// Requests that everything is written again, because the Node object was recreated or its annotations were
@@ -85,10 +95,9 @@ impl Says {
             let message = "no path is known to be too small for IPv6".to_owned();
             self.set(type_, ConditionStatus::False, "NoLowPathMTU", message);
         } else {
-            let named = peers[..peers.len().min(MOST_NAMED)].join(", ");
-            let more = if peers.len() > MOST_NAMED { " and others" } else { "" };
+            let named = list(peers);
             let message = format!(
-                "the path to {named}{more} carries packets of at most {LEAST_IPV4_MTU} bytes: IPv4 adapts, larger \
+                "the path to {named} carries packets of at most {LEAST_IPV4_MTU} bytes: IPv4 adapts, larger \
                  IPv6 packets are lost; raise the MTU of the link between the nodes to 1360"
             );
             self.set(type_, ConditionStatus::True, "BelowIPv6Minimum", message);
@@ -99,6 +108,11 @@ impl Says {
     fn set(&mut self, type_: &'static str, status: ConditionStatus, reason: &str, message: String) {
         self.conditions.insert(type_, Condition::new(type_, status, reason, message));
     }
+}
+
+fn list(peers: &[impl Borrow<str>]) -> String {
+    let more = if peers.len() > MOST_NAMED { " and others" } else { "" };
+    peers[..peers.len().min(MOST_NAMED)].join(", ") + more
 }
 
 /// Writes every change to the Node object at once, and repeats failed writes. The conditions follow the annotations,

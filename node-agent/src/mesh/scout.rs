@@ -15,8 +15,10 @@ use tokio::time::Instant;
 
 use super::sight::{MARK, Message, Seal, Sender, claimed_sender, sender};
 
-/// How long a round waits for answers. Later ones correct its result.
+/// How long a round waits for answers on a fast line. Later ones correct its result.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a late answer waits for the others of its round. Alone it may show another kind of NAT.
+const LATE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long an answer counts.
 const LATEST: Duration = Duration::from_secs(10);
 /// The interval at which the node asks how others see it. The questions also keep the NAT mapping of WireGuard's port
@@ -85,8 +87,6 @@ struct Round {
     open: bool,
     /// Whether the questions were sent by IPv6.
     ipv6: bool,
-    /// Whether there are answers that no result has considered yet.
-    fresh: bool,
 }
 
 impl Round {
@@ -163,7 +163,9 @@ impl Scout {
             Message::Seen(number, at) => {
                 let question = self.questions.remove(&number)?;
                 self.hops = self.hops.max(datagram.hops.unwrap_or_default());
-                self.round.fresh |= question.attempt.is_none();
+                if question.attempt.is_none() {
+                    self.round.ends.get_or_insert(Instant::now() + LATE_TIMEOUT);
+                }
                 match question.attempt {
                     Some((peer, port)) => Some(Found::Mapped(peer, port, at)),
                     None if question.elsewhere => {
@@ -245,29 +247,27 @@ impl Scout {
         self.round.ends.or(self.round.next)
     }
 
-    /// Begins or ends a round of questions. At the end of a round and after each late answer, returns the kind of NAT
+    /// Begins or ends a round of questions. At the end of a round and after late answers, returns the kind of NAT
     /// that this node is behind, and the endpoints at which others see it.
     ///
-    /// `others` are reachable nodes outside this node's own networks, `own` the addresses of this node, and `last` the
-    /// previous result.
+    /// `others` are reachable nodes outside this node's own networks, `own` the addresses of this node, `last` the
+    /// previous result, and `rtt` the longest round trip to a peer.
     pub(super) fn look(
         &mut self,
         others: &[(PeerKey, SocketAddr)],
         own: &BTreeSet<IpAddr>,
         last: NatClass,
+        rtt: Duration,
     ) -> Option<(NatClass, BTreeSet<SocketAddr>)> {
         let now = Instant::now();
         self.questions.retain(|_, question| question.until > now);
-        let ended = self.round.ends.take_if(|ends| *ends <= now).is_some();
-        if self.round.ends.is_none() && (std::mem::take(&mut self.round.fresh) || ended) {
-            if ended && self.round.seen.is_empty() {
+        if self.round.ends.take_if(|ends| *ends <= now).is_some() {
+            if self.round.seen.is_empty() {
                 self.first = self.first.wrapping_add(ASKED);
             }
             let nat = self.round.class(own, self.port, last);
-            if ended || nat != last {
-                self.steady = if nat == last { self.steady.saturating_add(1) } else { 0 };
-                self.round.next = Some(now + PAUSES.delay(self.steady));
-            }
+            self.steady = if nat == last { self.steady.saturating_add(1) } else { 0 };
+            self.round.next = Some(now + PAUSES.delay(self.steady));
             return Some((nat, self.round.seen.values().copied().collect()));
         }
         let ipv6 = others.first().is_some_and(|(_, at)| at.is_ipv6());
@@ -278,7 +278,8 @@ impl Scout {
             // No node can be asked yet. Try again soon.
             self.round.next = self.round.next.map(|_| now + PATIENCE);
         } else if due {
-            self.round = Round { ends: Some(now + PATIENCE), ipv6, ..Round::default() };
+            self.round =
+                Round { ends: Some(now + (2 * rtt).clamp(PATIENCE, LATEST)), ipv6, ..Round::default() };
             self.questions.retain(|_, question| question.attempt.is_some());
             for (key, at) in asked(others, self.first) {
                 self.ask(*key, self.port, *at, false, None);

@@ -147,12 +147,19 @@ impl Agent {
         let said = |kind| nodes[own].get(kind).parse().unwrap_or_default();
         self.navigator
             .set_relays((0..nodes.len()).filter(|id| nodes[*id].get("relay") == "true").map(name).collect());
+        self.navigator
+            .set_ready((0..nodes.len()).filter(|id| nodes[*id].get("ready") != "false").map(name).collect());
         self.navigator.set_members(now, members, said("routes"), &said("standby"));
     }
 
     /// Whether the agent thinks that it reaches the pods of another node.
     pub(crate) fn reaches(&self, peer: usize) -> Option<bool> {
         self.navigator.reach().find(|(found, _)| id(found) == peer)?.1.reachable
+    }
+
+    /// Whether the agent reports that its node has no path in the mesh.
+    pub(crate) fn is_isolated(&self) -> bool {
+        !self.navigator.isolated_from().is_empty()
     }
 
     /// The largest packet that is sent to the pods of another node.

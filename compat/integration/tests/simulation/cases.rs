@@ -7,13 +7,13 @@ use crate::invariants::undisturbed::Undisturbed;
 use crate::nat::{Router, Rules};
 use crate::world::{Fault, World};
 
-const EASY: Rules = Rules { hard: false, accepts: false, firewall: false };
-const EASY_ACCEPTS: Rules = Rules { accepts: true, ..EASY };
-const HARD: Rules = Rules { hard: true, ..EASY };
+pub(crate) const EASY: Rules = Rules { hard: false, accepts: false, firewall: false };
+pub(crate) const EASY_ACCEPTS: Rules = Rules { accepts: true, ..EASY };
+pub(crate) const HARD: Rules = Rules { hard: true, ..EASY };
 const FIREWALL: Rules = Rules { firewall: true, ..EASY };
 
 /// A relay with a public address, and one node behind each router.
-fn homes(seed: u64, rules: &[Rules]) -> World {
+pub(crate) fn homes(seed: u64, rules: &[Rules]) -> World {
     let mut world = World::new(seed);
     world.add(true, None);
     for (site, rules) in rules.iter().enumerate() {

@@ -25,7 +25,7 @@ fn set_line(world: &mut World, fault: Option<Fault>) {
 }
 
 /// Runs for `millis`, and returns after how long the view of `node` about `peer` changed, and to what.
-fn changes(world: &mut World, millis: u64, node: usize, peer: usize) -> Vec<(u64, bool)> {
+pub(crate) fn changes(world: &mut World, millis: u64, node: usize, peer: usize) -> Vec<(u64, bool)> {
     let (start, mut last, mut found) = (world.now, world.agents[node].reaches(peer), Vec::new());
     world.run(start + millis, |world| {
         let view = world.agents[node].reaches(peer);

@@ -31,6 +31,8 @@ pub(crate) struct Peer {
     /// The sessions whose data is accepted.
     accepted: Vec<u64>,
     initiated: Option<u64>,
+    /// The session of the latest initiation. Responses to others are dropped.
+    offered: Option<u64>,
     staged: Option<Inner>,
     sent: u64,
     /// When the oldest packet was sent that got no answer since.
@@ -107,6 +109,7 @@ impl Device {
                 self.sessions += 1;
                 peer.initiated = Some(now);
                 let number = u64::from(key.0[0]) << 32 | self.sessions << 40 | now;
+                peer.offered = Some(number);
                 self.out.push((endpoint, Message::Initiation(number)));
             }
             if peer.session.is_none() {
@@ -141,7 +144,7 @@ impl Device {
                 None
             }
             Message::Response(session) => {
-                peer.initiated?;
+                peer.offered.take_if(|offered| *offered == session)?;
                 peer.accepted.push(session);
                 peer.session = Some(session);
                 confirm = true;

@@ -58,11 +58,37 @@ enum Body {
     Small,
 }
 
+impl Body {
+    /// Its bytes on the wire, unless it is traffic of pods.
+    fn overhead(&self) -> u64 {
+        match self {
+            Self::WireGuard(Message::Data(_, Some(Inner { payload: Payload::Traffic, .. }))) => 0,
+            Self::WireGuard(Message::Data(_, inner)) => 60 + inner.as_ref().map_or(0, |inner| inner.size),
+            Self::WireGuard(Message::Initiation(_)) => 176,
+            Self::WireGuard(Message::Response(_)) => 120,
+            Self::Small => 102,
+        }
+    }
+}
+
 #[derive(Debug)]
 enum Event {
-    Packet { from: usize, seen: SocketAddrV4, to: SocketAddrV4, body: Body },
+    Packet {
+        from: usize,
+        seen: SocketAddrV4,
+        to: SocketAddrV4,
+        body: Body,
+    },
     Written(usize, &'static str, String),
     Notify(usize),
+    /// The Nodes arrive over a slow line.
+    Watched(usize, Vec<Annotations>),
+    Mapped {
+        id: usize,
+        peer: usize,
+        port: u16,
+        at: SocketAddrV4,
+    },
     Decide,
 }
 
@@ -78,6 +104,33 @@ pub(crate) enum Fault {
     Hole,
 }
 
+/// How a node falls silent. It also loses the API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outage {
+    /// All its packets are lost.
+    Cable,
+    /// Those from and to other sites are lost.
+    Line,
+    /// It does not run, and packets wait for it.
+    Pause,
+}
+
+/// A node's connection to other sites and to the API.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Line {
+    /// What it adds to a round trip, in milliseconds.
+    pub(crate) delay: u64,
+    /// The latest outage, and its end.
+    pub(crate) outage: Option<(Outage, u64)>,
+    /// When the API is reached again.
+    pub(crate) reconnects: u64,
+    /// The bytes that the mesh has sent over it, without the pods' traffic.
+    pub(crate) overhead: u64,
+    /// When the latest write and the latest watch event arrive. TCP keeps their order.
+    written: u64,
+    watched: u64,
+}
+
 pub(crate) struct World {
     pub(crate) now: u64,
     pub(crate) random: Random,
@@ -90,7 +143,10 @@ pub(crate) struct World {
     pub(crate) routers: Vec<Router>,
     pub(crate) site: Vec<Option<usize>>,
     pub(crate) faults: BTreeMap<(usize, usize), Fault>,
+    pub(crate) lines: Vec<Line>,
     pub(crate) nodes: Vec<Annotations>,
+    /// The number of annotations that were written.
+    pub(crate) writes: u64,
     /// Whether the API is unavailable. Failed writes are repeated.
     pub(crate) away: bool,
     deciding: bool,
@@ -115,7 +171,9 @@ impl World {
             routers: Vec::new(),
             site: Vec::new(),
             faults: BTreeMap::new(),
+            lines: Vec::new(),
             nodes: Vec::new(),
+            writes: 0,
             away: false,
             deciding: false,
             told: Vec::new(),
@@ -145,6 +203,7 @@ impl World {
         self.addresses.push(address);
         self.site.push(site);
         self.starts.push(0);
+        self.lines.push(Line::default());
         self.told.push(false);
         let mut node = Annotations::default();
         node.0.insert("relay", relay.to_string());
@@ -158,6 +217,16 @@ impl World {
     pub(crate) fn route(&self, from: usize, to: usize) -> String {
         let routes: Routes = self.nodes[from].get("routes").parse().unwrap_or_default();
         routes.to(&name(to)).map(ToString::to_string).unwrap_or_default()
+    }
+
+    /// Turns a node off for good, and marks its Node.
+    pub(crate) fn power_off(&mut self, id: usize) {
+        self.starts[id] = u64::MAX;
+        self.at(0, Event::Written(id, "ready", "false".to_owned()));
+    }
+
+    fn outage(&self, id: usize) -> Option<Outage> {
+        self.lines[id].outage.filter(|(_, end)| self.now < *end).map(|(outage, _)| outage)
     }
 
     fn at(&mut self, delay: u64, event: Event) {
@@ -199,7 +268,7 @@ impl World {
 
     fn step(&mut self) {
         for id in 0..self.agents.len() {
-            if self.now < self.starts[id] {
+            if self.now < self.starts[id] || self.outage(id) == Some(Outage::Pause) {
                 continue;
             }
             if self.now == self.starts[id] {
@@ -236,11 +305,14 @@ impl World {
         match act {
             Act::Say(kind, text) => {
                 let delay = 10 + self.random.below(40);
+                let line = &mut self.lines[id];
+                line.written = line.written.max(self.now.max(line.reconnects) + line.delay / 2 + delay);
+                let delay = line.written - self.now;
                 self.at(delay, Event::Written(id, kind, text));
             }
             Act::Discover { peer, port } => {
                 let at = self.discover(id, port);
-                self.agents[id].mapped(peer, port, at);
+                self.at(self.lines[id].delay, Event::Mapped { id, peer, port, at });
             }
             Act::Open { from, to } => self.emit(id, from, to, Body::Small, true),
             Act::Spray { from, to, count } => {
@@ -271,18 +343,32 @@ impl World {
         if short || here {
             return;
         }
-        let delay = if lan { 1 } else { 10 + self.random.below(20) };
+        let mut delay = 1;
+        if !lan {
+            let public =
+                |id: usize| self.site[id].map_or(self.addresses[id], |site| self.routers[site].public);
+            let receiver = (0..self.agents.len()).find(|id| public(*id) == *to.ip());
+            let slow = self.lines[id].delay + receiver.map_or(0, |id| self.lines[id].delay);
+            delay = 10 + self.random.below(20) + slow / 2;
+            self.lines[id].overhead += body.overhead();
+        }
         self.at(delay, Event::Packet { from: id, seen, to, body });
     }
 
     fn event(&mut self, event: Event) {
         match event {
             Event::Packet { from, seen, to, body } => self.packet(from, seen, to, body),
+            Event::Mapped { id, peer, port, at } => self.agents[id].mapped(peer, port, at),
+            Event::Watched(id, nodes) => self.agents[id].read(self.now, &nodes),
+            Event::Notify(id) if self.now < self.lines[id].reconnects => {
+                self.at(self.lines[id].reconnects - self.now, Event::Notify(id))
+            }
             Event::Notify(id) => {
                 self.told[id] = false;
                 if self.now >= self.starts[id] {
-                    let nodes = self.nodes.clone();
-                    self.agents[id].read(self.now, &nodes);
+                    let line = &mut self.lines[id];
+                    line.watched = line.watched.max(self.now + line.delay / 2);
+                    self.at(self.lines[id].watched - self.now, Event::Watched(id, self.nodes.clone()));
                 }
             }
             event @ Event::Written(..) if self.away => self.at(RETRY, event),
@@ -291,6 +377,7 @@ impl World {
                     self.note(id, &text);
                 }
                 self.nodes[id].0.insert(kind, text);
+                self.writes += 1;
                 for agent in 0..self.agents.len() {
                     // A notification that is already on its way will deliver this change too.
                     if !std::mem::replace(&mut self.told[agent], true) {
@@ -360,6 +447,17 @@ impl World {
 
     fn packet(&mut self, from: usize, seen: SocketAddrV4, to: SocketAddrV4, body: Body) {
         let Some((id, port)) = self.reached(from, seen, to) else { return };
+        for end in [from, id] {
+            match self.outage(end) {
+                Some(Outage::Cable) => return,
+                Some(Outage::Line) if !to.ip().is_private() => return,
+                Some(Outage::Pause) if end == id => {
+                    let resumes = self.lines[id].outage.unwrap().1;
+                    return self.at(resumes - self.now, Event::Packet { from, seen, to, body });
+                }
+                Some(Outage::Line | Outage::Pause) | None => {}
+            }
+        }
         let fault = self.faults.get(&(from, id)).copied();
         let size = match &body {
             Body::WireGuard(Message::Data(_, Some(inner))) => inner.size,

@@ -45,13 +45,22 @@ impl Fallback {
         }
     }
 
-    /// The state when the controller assigns another route.
-    pub(super) fn on_assignment(now: u64, assigned: &Route, path: &Path, delivery: &Delivery) -> Self {
-        let works = path.is_proven() && delivery.works == Some(true) && delivery.losses == 0;
-        if works && path.route().relay().is_none() && assigned.relay().is_some() {
-            Self::Kept { until: now + SETTLE_TIME }
-        } else {
-            Self::NONE
+    /// The state when the controller assigns another route. `last_relay` carried the latest answer of the peer's pods.
+    pub(super) fn on_assignment(
+        now: u64,
+        assigned: &Route,
+        path: &Path,
+        delivery: &Delivery,
+        last_relay: Option<Arc<str>>,
+    ) -> Self {
+        let works = path.is_answering() && delivery.losses == 0 && delivery.works.is_some();
+        match assigned {
+            Route::Via(_) if works && path.route().relay().is_none() => {
+                Self::Kept { until: now + SETTLE_TIME + 2 * path.line_rtt() }
+            }
+            // An end that is cut off learns nothing, and will return on the route that it had.
+            Route::Unreachable if path.is_down() => last_relay.map_or(Self::NONE, Self::Relay),
+            Route::Via(_) | Route::Direct | Route::Unreachable => Self::NONE,
         }
     }
 
@@ -65,27 +74,28 @@ impl Fallback {
     ) -> Self {
         let failing = delivery.works != Some(true) && delivery.losses > 0;
         let direct = path.state() == PathState::Direct;
+        let delay = 2 * path.line_rtt();
         match *self {
             Self::None { next_trial } if failing => match path.assigned() {
                 Route::Via(_)
                     if path.is_proven() && path.route_losses() >= RELAY_LOSSES && now >= next_trial =>
                 {
-                    Self::Direct { trial_ends: now + TRIAL }
+                    Self::Direct { trial_ends: now + TRIAL + delay }
                 }
                 Route::Direct | Route::Unreachable
                     if delivery.works == Some(false)
                         && path.is_down()
-                        && now >= delivery.since + CONTROLLER_TIMEOUT =>
+                        && now >= delivery.since + CONTROLLER_TIMEOUT + delay =>
                 {
                     common_relay().map_or(Self::NONE, Self::Relay)
                 }
                 Route::Via(_) | Route::Direct | Route::Unreachable => self.clone(),
             },
             Self::Kept { .. } if delivery.losses > 0 => Self::NONE,
-            Self::Kept { until } if now >= until => Self::Direct { trial_ends: now },
+            Self::Kept { until } if now >= until && direct => Self::Direct { trial_ends: now },
             Self::Direct { .. } if !direct => Self::NONE,
             Self::Direct { trial_ends } if failing && now >= trial_ends => {
-                Self::None { next_trial: now + TRIAL_PAUSE }
+                Self::None { next_trial: now + TRIAL_PAUSE + delay }
             }
             Self::Relay(_) if direct || failing && !path.is_down() => Self::NONE,
             Self::Relay(_) if failing => common_relay().map_or(Self::NONE, Self::Relay),

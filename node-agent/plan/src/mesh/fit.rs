@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::LEAST_IPV4_MTU;
+use super::pulse::Pulse;
 
 /// The size of a full packet, whatever the device's MTU is.
 pub(super) const FULL: u32 = u32::MAX;
@@ -15,8 +16,8 @@ const SIZES: [u32; 6] = [FULL, 1408, 1392, 1360, 1312, 1280];
 /// How long a smaller size is used before a larger one is tried, in milliseconds (`PMTU_RAISE_TIMER`, RFC 8899, section
 /// 5.1.1).
 const RAISE: u64 = 600_000;
-/// One in this many consecutive losses starts a search, to limit the effort for a path that is down.
-const WORTH: u32 = 8;
+/// For how many timeouts after a search further losses start no other: 8 s on a fast path, and longer on a slow one.
+const RETRY_TIMEOUTS: u64 = 32;
 
 /// What is known about the packet size of one path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub(super) struct Fit {
     pub(super) size: u32,
     /// When to try a larger one.
     raise: u64,
+    /// From when losses may start a search.
+    retry: u64,
     search: Option<Search>,
     /// A smaller size that a search found. It has to be confirmed by a second search, because any path may lose some
     /// packets.
@@ -42,26 +45,25 @@ struct Search {
 
 impl Default for Fit {
     fn default() -> Self {
-        Self { size: FULL, raise: 0, search: None, doubt: None }
+        Self { size: FULL, raise: 0, retry: 0, search: None, doubt: None }
     }
 }
 
 impl Fit {
-    /// Whether a search should start. `losses` is the number of consecutive lost probes, and `lacks_full` says whether
-    /// one of full size was among them. A path with a reduced size is also searched again from time to time.
-    pub(super) fn due(&self, now: u64, losses: u32, lacks_full: bool) -> bool {
-        let lost = lacks_full && losses % WORTH == 1;
-        let hope = losses == 0 && self.size != FULL && now >= self.raise;
+    /// Whether a search should start. A path with a reduced size is also searched again from time to time.
+    pub(super) fn due(&self, now: u64, pulse: &Pulse) -> bool {
+        let lost = pulse.is_black_hole() && now >= self.retry;
+        let hope = pulse.losses() == 0 && self.size != FULL && now >= self.raise;
         self.search.is_none() && (self.doubt.is_some() || lost || hope)
     }
 
-    /// Starts a search that ends after `patience` milliseconds. Returns the sizes to send with the sequence numbers of
+    /// Starts a search that ends after `timeout` milliseconds. Returns the sizes to send with the sequence numbers of
     /// their probes, which continue `sequence`. A size that is too small for IPv6 is only tried on a path that is the
     /// `last_resort`, or that uses it already.
     pub(super) fn begin(
         &mut self,
         now: u64,
-        patience: u64,
+        timeout: u64,
         last_resort: bool,
         sequence: &mut u64,
     ) -> BTreeMap<u64, u32> {
@@ -71,8 +73,8 @@ impl Fit {
             *sequence += 1;
             sent.insert(*sequence, size);
         }
-        self.raise = now + RAISE;
-        self.search = Some(Search { until: now + patience, missing: sent.clone(), found: None });
+        (self.raise, self.retry) = (now + RAISE, now + RETRY_TIMEOUTS * timeout);
+        self.search = Some(Search { until: now + timeout, missing: sent.clone(), found: None });
         sent
     }
 
@@ -97,7 +99,7 @@ impl Fit {
             Some(found) if found == self.size => false,
             Some(found) => {
                 if found > self.size || before == Some(found) {
-                    self.size = found;
+                    (self.size, self.retry) = (found, now);
                 } else {
                     self.doubt = Some(found);
                 }

@@ -2,10 +2,12 @@
 //! and answers to probes. Its output are packets to send, the desired state of the device, and the annotations of the
 //! agent's own Node. The simulation runs the same code.
 
+mod isolation;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use litek8s_crds::{
@@ -23,6 +25,7 @@ use super::path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 use super::punch::{PunchEffect, PunchFacts, Puncher};
 use super::{LEAST_MTU, pod_side, probe_address};
 use crate::{Family, PeerKey};
+use isolation::Isolation;
 pub use routes::PeerReach;
 
 /// How often attempts at hole punching are polled while one is active, in milliseconds.
@@ -139,6 +142,7 @@ pub struct Navigator {
     /// When attempts at hole punching were last polled, or `None` if another node has reported something about them
     /// since.
     looked: Option<u64>,
+    isolation: Isolation,
 }
 
 #[derive(Debug, Clone)]
@@ -146,6 +150,8 @@ struct Pair {
     path: Path,
     delivery: Delivery,
     fallback: Fallback,
+    /// The relay through which the peer's pods last answered; `None` if they answered directly.
+    last_relay: Option<Arc<str>>,
     /// Whether the device's state from before this agent has been read.
     adopted: bool,
     puncher: Puncher,
@@ -176,6 +182,7 @@ impl Navigator {
             changed: true,
             epoch,
             looked: None,
+            isolation: Isolation::default(),
         }
     }
 
@@ -271,6 +278,7 @@ impl Navigator {
                     path: Path::new(now, self.known.state(name), idle),
                     delivery: Delivery::new(now),
                     fallback: Fallback::NONE,
+                    last_relay: None,
                     adopted: false,
                     puncher: Puncher::new(now, self.epoch + now / 1000, rewritten.is_some()),
                     hushed: false,
@@ -348,6 +356,7 @@ impl Navigator {
         let names: Vec<String> = self.pairs.keys().cloned().collect();
         for name in names {
             self.adopt(now, &name, device);
+            self.update_context(now, &name);
             if let Some(facts) = self.punch_facts(&name)
                 && let Some(pair) = self.pairs.get_mut(&name)
             {
@@ -396,6 +405,7 @@ impl Navigator {
             }
             self.steer(now, &name, &route);
         }
+        self.check_isolation(now);
         tasks
     }
 

@@ -4,8 +4,8 @@
 //! A probe is an echo request through the tunnel to the peer's probe address; some are as large as the tunnel's MTU
 //! allows. Only answers count, because a WireGuard handshake or keepalive does not show that payload arrives. A path
 //! has failed after three consecutive losses. The probes after a loss follow each other at once, so a cut is detected
-//! within about two seconds. A path that fails repeatedly within a short time needs more consecutive answers each time
-//! before it is used again, so traffic of a lossy path settles on a relay.
+//! within about two seconds on a fast line. A path that fails repeatedly within a short time needs more consecutive
+//! answers each time before it is used again, so traffic of a lossy path settles on a relay.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ use std::sync::Arc;
 use litek8s_crds::{PathState, PeerReport, Route};
 
 use super::fit::Fit;
-use super::pulse::Pulse;
+use super::pulse::{MAX_LOSSES, Pulse};
+use super::timeout::covering;
 
 /// The interval between probes of a path that carries traffic or does not work, in milliseconds, as all times here.
 const INTERVAL: u64 = 1000;
@@ -29,18 +30,21 @@ const IDLE_BYTES: u64 = 4096;
 const KEEPALIVE_BYTES: u64 = 32;
 /// The maximum number of probes per second that a node sends to all idle peers together.
 const IDLE_RATE: u64 = 50;
-/// The number of consecutive losses after which a path has failed.
-const LOSSES: u32 = 3;
 /// How long a new path may take to answer before it is reported as unreachable.
 const GRACE: u64 = 3000;
-/// One in this many probes of a working path has the full size.
-const FULL_EVERY: u64 = 5;
 /// The number of consecutive answers that a failed path needs: after the first failure, and at most.
 const PROOF: (u32, u32) = (3, 48);
 /// A path that worked for this long starts again with the lowest number of answers after its next failure.
 const FORGIVEN: u64 = 60_000;
-/// How long each candidate endpoint is tried.
+/// How long each candidate endpoint is tried, unless the line is known to be slower.
 const TRIAL: u64 = 2000;
+/// The next candidate aborts a handshake. So while no route shows the round trip, some rounds through the candidates
+/// leave time for a slow line: one in this many for a path that has never answered, and for one that has.
+const SLOW_TRIAL: u64 = 4000;
+const SLOW_ROUND_EVERY: (u32, u32) = (3, 8);
+/// For how long after its failure a path is expected to return as it was. A WireGuard session has at least a minute
+/// left at any time (`REJECT_AFTER_TIME` less `REKEY_AFTER_TIME`).
+const SHORT_OUTAGE: u64 = 45_000;
 /// How long a path counts as new, and how long each candidate endpoint is tried during that time.
 const EARLY: (u64, u64) = (1200, 400);
 /// How long a failed path keeps its endpoint before others are tried.
@@ -132,8 +136,13 @@ pub struct Path {
     aims: Vec<SocketAddr>,
     /// The index of the next candidate endpoint, and when to try it.
     aim: (usize, u64),
-    /// Until when the endpoint of a punched hole stays, whatever other candidates appear.
-    opened: u64,
+    /// The completed rounds through the candidates.
+    rounds: u32,
+    /// Until when the endpoint stays, whatever other candidates appear.
+    pinned: u64,
+    /// Until when the latest failure counts as a short outage.
+    short_outage: u64,
+    context: RouteContext,
     /// The endpoint in use, if the peer has stopped offering it.
     withdrawn: Option<SocketAddr>,
     counters: Counters,
@@ -145,6 +154,17 @@ pub struct Path {
     fallback: Option<Route>,
     /// Failed relays, and until when each is reported.
     blamed: BTreeMap<Arc<str>, u64>,
+}
+
+/// What other probes than a path's own show about the route to its peer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct RouteContext {
+    /// The round trip time to the peer's pods, or to their relay if that is longer.
+    pub(super) rtt: u64,
+    /// Whether the peer's pods are reached.
+    pub(super) works: bool,
+    /// Whether this node reaches neither the assigned relay nor its standby.
+    pub(super) relays_down: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -191,7 +211,10 @@ impl Path {
             hushed: false,
             aims: Vec::new(),
             aim: (0, now),
-            opened: 0,
+            rounds: 0,
+            pinned: 0,
+            short_outage: 0,
+            context: RouteContext::default(),
             withdrawn: None,
             counters: Counters::default(),
             route: (Route::Direct, now),
@@ -213,12 +236,41 @@ impl Path {
 
     /// The smoothed round trip time of the direct path, in milliseconds.
     pub fn rtt(&self) -> Option<u64> {
-        self.direct.rtt()
+        self.direct.timeout.rtt()
+    }
+
+    /// The round trip time to the peer by whichever route is known. Waits for the other end grow with it.
+    pub(super) fn line_rtt(&self) -> u64 {
+        self.context.rtt.max(self.route_pulse().timeout.rtt().unwrap_or_default())
+    }
+
+    pub(super) fn set_context(&mut self, context: RouteContext) {
+        (self.context, self.pods.timeout.expected) = (context, context.rtt);
+    }
+
+    /// The controller's relay and its standby.
+    pub(super) fn relays(&self) -> impl Iterator<Item = &str> {
+        self.told.0.relay().into_iter().chain(self.told.1.as_deref())
+    }
+
+    /// Whether the direct path has failed recently, and the peer has offered no new endpoint since.
+    pub(super) fn is_in_short_outage(&self, now: u64) -> bool {
+        self.state == PathState::Unreachable && now < self.short_outage
+    }
+
+    /// Tries no other endpoint before `until`, which keeps the WireGuard session.
+    pub(super) fn pin_endpoint(&mut self, until: u64) {
+        (self.pinned, self.aim.1) = (self.pinned.max(until), self.aim.1.max(until));
+    }
+
+    /// Whether the direct path has answered since its latest loss, be it proven or not.
+    pub(super) fn is_answering(&self) -> bool {
+        !self.hushed && self.direct.streak > 0
     }
 
     /// Whether a probe of the direct path was answered since the last attempt at hole punching.
     pub(super) fn has_answered(&self) -> bool {
-        !self.hushed && self.direct.rtt().is_some()
+        !self.hushed && self.direct.has_answered()
     }
 
     /// The current route to the peer's pods.
@@ -244,7 +296,7 @@ impl Path {
 
     /// Whether the direct path has failed, and shows no sign of a recovery.
     pub(super) fn is_down(&self) -> bool {
-        self.state == PathState::Unreachable && (self.hushed || self.direct.streak == 0)
+        self.state == PathState::Unreachable && !self.is_answering()
     }
 
     /// The endpoint from which the peer answers, as opposed to one that is only tried.
@@ -254,12 +306,12 @@ impl Path {
 
     /// The consecutive losses on the current route.
     pub(super) fn route_losses(&self) -> u32 {
-        self.route_pulse().losses
+        self.route_pulse().losses()
     }
 
     /// After how many milliseconds a probe on the current route is lost.
     pub(super) fn route_timeout(&self) -> u64 {
-        self.route_pulse().patience()
+        self.route_pulse().timeout.get()
     }
 
     fn route_pulse(&self) -> &Pulse {
@@ -313,8 +365,11 @@ impl Path {
                 if aims != self.aims {
                     let offered = self.counters.endpoint.filter(|at| self.aims.contains(at));
                     self.withdrawn = offered.or(self.withdrawn).filter(|at| !aims.contains(at));
+                    if aims.iter().any(|at| !self.aims.contains(at) && Some(*at) != self.endpoint()) {
+                        self.short_outage = 0;
+                    }
                     self.aims = aims;
-                    self.aim = (0, now.max(self.opened));
+                    self.aim = (0, now.max(self.pinned));
                 }
             }
             PathEvent::Route(route) => {
@@ -329,16 +384,17 @@ impl Path {
                 if self.hushed && !hushed {
                     // Nothing was sent meanwhile, so nothing was lost.
                     self.direct = Pulse::default();
-                    self.opened = now + OPENED;
-                    self.aim.1 = self.opened;
+                    self.direct.timeout.expected = self.line_rtt();
+                    self.pinned = now + OPENED + 2 * self.line_rtt();
+                    self.aim.1 = self.pinned;
                 }
                 self.hushed = hushed;
             }
             PathEvent::Known(state) => {
-                let silent = self.direct.rtt().is_none() && self.direct.losses == 0;
+                let silent = !self.direct.has_answered() && self.direct.losses() == 0;
                 // The saved state may be older than the report. A path that worked last is given up only after as many
                 // losses as the earlier agent would have waited for.
-                let works = state == PathState::Direct && self.direct.losses < LOSSES;
+                let works = state == PathState::Direct && self.direct.losses() < MAX_LOSSES;
                 if self.inherited && (silent || works) {
                     (self.state, self.since, self.proof) = (state, now, first_proof(state));
                 }
@@ -351,11 +407,11 @@ impl Path {
         let mut effects = Vec::new();
         self.blamed.retain(|_, until| *until > now);
         if !self.hushed {
-            if self.direct.lost(now) {
+            if self.direct.expire(now) {
                 self.missed(now);
             }
             // A relay that carries IPv6 is better than a direct path that does not.
-            let last_resort = self.told.0 == Route::Unreachable || !self.blamed.is_empty();
+            let last_resort = self.lacks_relay() || !self.blamed.is_empty();
             effects.extend(self.next_aim(now).map(PathEffect::Aim));
             effects.extend(search(
                 ProbeWay::Direct,
@@ -365,10 +421,7 @@ impl Path {
                 &mut self.fits.0,
                 &mut self.sequence,
             ));
-            if self.direct.due(now, self.interval(now)) {
-                self.sequence += 1;
-                let full = self.state != PathState::Direct || self.sequence.is_multiple_of(FULL_EVERY);
-                let full = self.direct.send(now, self.sequence, full);
+            if let Some(full) = self.direct.send(now, self.interval(now), &mut self.sequence) {
                 let size = if full { self.fits.0.size } else { 0 };
                 effects.push(PathEffect::Probe { way: ProbeWay::Direct, sequence: self.sequence, size });
             }
@@ -381,25 +434,36 @@ impl Path {
     /// When to [`poll`](Self::poll) next.
     pub fn wake(&self, now: u64) -> u64 {
         let relayed = matches!(self.route.0, Route::Via(_));
-        let pods = relayed.then(|| self.pods.wake(INTERVAL));
+        let pods = relayed.then(|| self.pods.wake(self.relay_interval()));
         let direct = (!self.hushed).then(|| self.direct.wake(self.interval(now)));
         let aim = (self.silent(now) && !self.hushed && !self.aims.is_empty()).then_some(self.aim.1);
         let blame = self.blamed.values().copied();
-        let search = [self.fits.0.wake(), self.fits.1.wake()].into_iter().flatten();
+        let search = [self.fits.0.wake().filter(|_| !self.hushed), self.fits.1.wake()].into_iter().flatten();
         [pods, direct, aim].into_iter().flatten().chain(blame).chain(search).min().unwrap_or(now + INTERVAL)
     }
 
     fn interval(&self, now: u64) -> u64 {
         let proving = self.state != PathState::Direct && self.direct.streak > 0;
-        if self.direct.losses > 0 && self.state != PathState::Unreachable {
+        if self.direct.losses() > 0 && self.state != PathState::Unreachable {
             0
         } else if proving {
             QUICK
         } else if self.state == PathState::Direct && now >= self.counters.busy {
             self.idle
+        } else if self.is_in_short_outage(now) {
+            INTERVAL.min(self.idle / 2)
         } else {
             INTERVAL
         }
+    }
+
+    fn relay_interval(&self) -> u64 {
+        if (1..RELAY_LOSSES).contains(&self.pods.losses()) { 0 } else { INTERVAL }
+    }
+
+    /// Whether one end reaches no relay. Losses are no relay's fault then.
+    fn lacks_relay(&self) -> bool {
+        self.told.0 == Route::Unreachable || self.context.relays_down
     }
 
     fn answered(&mut self, now: u64, sequence: u64) {
@@ -415,6 +479,7 @@ impl Path {
         if self.direct.answered(now, sequence)
             && self.state != PathState::Direct
             && self.direct.streak >= self.proof
+            && self.direct.carries_full
         {
             (self.state, self.since, self.inherited) = (PathState::Direct, now, false);
         }
@@ -422,12 +487,13 @@ impl Path {
 
     fn missed(&mut self, now: u64) {
         let early = self.state == PathState::Unknown && now < self.born + GRACE;
-        if self.direct.losses < LOSSES || early || self.state == PathState::Unreachable {
+        if self.direct.losses() < MAX_LOSSES || early || self.state == PathState::Unreachable {
             return;
         }
         if self.state == PathState::Direct {
             let soon = now < self.since + FORGIVEN && self.proof >= PROOF.0;
             self.proof = if soon { (self.proof * 2).min(PROOF.1) } else { PROOF.0 };
+            (self.short_outage, self.rounds) = (now + SHORT_OUTAGE, 0);
         }
         if self.state == PathState::Direct && self.withdrawn.is_none_or(|at| Some(at) != self.endpoint()) {
             // A path usually recovers with the same endpoint. Trying others would end the WireGuard session.
@@ -463,14 +529,25 @@ impl Path {
         }
         let aim = self.aims[self.aim.0 % self.aims.len()];
         // The peer of a new path may not know this node yet, and then drops its first packets.
-        let trial = if now < self.born + EARLY.0 { EARLY.1 } else { TRIAL };
+        let early = now < self.born + EARLY.0;
+        let trial = if early { EARLY.1 } else { self.trial() };
         self.aim = ((self.aim.0 + 1) % self.aims.len(), now + trial);
+        self.rounds = self.rounds.wrapping_add((self.aim.0 == 0 && !early).into());
         Some(aim)
+    }
+
+    fn trial(&self) -> u64 {
+        let every = if self.direct.has_answered() { SLOW_ROUND_EVERY.1 } else { SLOW_ROUND_EVERY.0 };
+        let slow = !self.context.works && self.rounds % every == every - 1;
+        covering(self.line_rtt()).max(if slow { SLOW_TRIAL } else { TRIAL })
     }
 
     /// Selects the route: the controller's, or the standby relay while only the controller's relay fails. The other end
     /// sees the same losses and switches too. If both relays fail, both ends return to the controller's route.
     fn take_way(&mut self, now: u64) {
+        if self.lacks_relay() {
+            self.blamed.clear();
+        }
         let way = match &self.told {
             (Route::Via(relay), Some(standby))
                 if self.blamed.contains_key(relay) && !self.blamed.contains_key(standby) =>
@@ -491,16 +568,14 @@ impl Path {
 
     fn poll_relay(&mut self, now: u64) -> Vec<PathEffect> {
         let Route::Via(relay) = &self.route.0 else { return Vec::new() };
-        let silent = self.pods.lost(now) && self.pods.losses >= RELAY_LOSSES && self.fallback.is_none();
-        if silent && now >= self.route.1 + RELAY_GRACE && self.blamed.len() < MOST_BLAMED {
+        let silent = self.pods.expire(now) && self.pods.losses() >= RELAY_LOSSES && self.fallback.is_none();
+        let settled = now >= self.route.1 + RELAY_GRACE + 2 * self.line_rtt();
+        if silent && settled && self.blamed.len() < MOST_BLAMED {
             self.blamed.insert(relay.clone(), now + BLAMED);
         }
         let mut effects =
             search(ProbeWay::Pods, now, true, &mut self.pods, &mut self.fits.1, &mut self.sequence);
-        let interval = if self.pods.losses > 0 && self.pods.losses < RELAY_LOSSES { 0 } else { INTERVAL };
-        if self.pods.due(now, interval) {
-            self.sequence += 1;
-            let full = self.pods.send(now, self.sequence, self.sequence.is_multiple_of(FULL_EVERY));
+        if let Some(full) = self.pods.send(now, self.relay_interval(), &mut self.sequence) {
             let size = if full { self.fits.1.size } else { 0 };
             effects.push(PathEffect::Probe { way: ProbeWay::Pods, sequence: self.sequence, size });
         }
@@ -519,12 +594,12 @@ fn search(
     sequence: &mut u64,
 ) -> Vec<PathEffect> {
     if fit.end(now) {
-        pulse.works();
+        pulse.resized();
     }
-    if !fit.due(now, pulse.losses, pulse.lacks_full()) {
+    if !fit.due(now, pulse) {
         return Vec::new();
     }
-    let sizes = fit.begin(now, pulse.patience(), last_resort, sequence);
+    let sizes = fit.begin(now, pulse.timeout.get(), last_resort, sequence);
     sizes.into_iter().map(|(sequence, size)| PathEffect::Probe { way, sequence, size }).collect()
 }
 

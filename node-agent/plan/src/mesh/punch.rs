@@ -21,6 +21,8 @@ const OPENING: u64 = 10_000;
 const TRYING: u64 = 6000;
 /// How long the path may take to be proven once a probe was answered through the hole.
 const PROVING: u64 = 20_000;
+/// Each of these steps gets four round trips more, for messages through the API and a handshake, but at most this.
+const MAX_EXTENSION: u64 = 18_000;
 /// How long an end has to be silent before it opens its NAT.
 const QUIET: u64 = 300;
 /// The pauses before attempts. The first ones are short but not zero, because a path may come up without hole punching;
@@ -100,6 +102,8 @@ pub struct Puncher {
     rewritten: bool,
     /// Whether a probe was answered in the current attempt.
     answered: bool,
+    /// The round trip time to the peer, by any route.
+    rtt: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +124,17 @@ impl Puncher {
     /// [`Rewrite`](PunchEffect::Rewrite) of an earlier agent is in effect.
     pub fn new(now: u64, epoch: u64, rewritten: bool) -> Self {
         let step = Step::Idle(now + PAUSES[0]);
-        Self { step, epoch, followed: None, attempt: 0, port: PORTS.0, at: None, rewritten, answered: false }
+        Self {
+            step,
+            epoch,
+            followed: None,
+            attempt: 0,
+            port: PORTS.0,
+            at: None,
+            rewritten,
+            answered: false,
+            rtt: 0,
+        }
     }
 
     /// What to announce in the own Node; `None` if no attempt is in progress.
@@ -157,6 +171,21 @@ impl Puncher {
         self.answered = matches!(self.step, Step::Trying(_));
     }
 
+    pub(super) fn set_rtt(&mut self, rtt: u64) {
+        self.rtt = rtt;
+    }
+
+    /// Starts no attempt before `until`. One would close the hole that there is.
+    pub(super) fn postpone(&mut self, until: u64) {
+        if let Step::Idle(next) = &mut self.step {
+            *next = until.max(*next);
+        }
+    }
+
+    fn extended(&self, timeout: u64) -> u64 {
+        timeout + (4 * self.rtt).min(MAX_EXTENSION)
+    }
+
     /// Makes the next attempt soon, because the network of one end has changed and hole punching may work now.
     pub fn moved(&mut self, now: u64) {
         self.attempt = 0;
@@ -181,7 +210,9 @@ impl Puncher {
             Step::Idle(until) => self.idle(now, until, facts),
             Step::Ready(since) => self.ready(now, since, facts),
             Step::Opened(since) => self.opened(now, since, facts),
-            Step::Trying(since) if now >= since + if self.answered { PROVING } else { TRYING } => {
+            Step::Trying(since)
+                if now >= since + self.extended(if self.answered { PROVING } else { TRYING }) =>
+            {
                 self.give_up(now)
             }
             Step::Trying(_) => Vec::new(),
@@ -211,14 +242,14 @@ impl Puncher {
     }
 
     fn ready(&mut self, now: u64, since: u64, facts: &PunchFacts) -> Vec<PunchEffect> {
-        if now >= since + OPENING {
+        if now >= since + self.extended(OPENING) {
             return self.give_up(now);
         }
         let theirs = facts.theirs.as_ref().filter(|theirs| theirs.epoch == self.epoch);
         let Some(to) = theirs.and_then(|theirs| theirs.at).filter(|_| self.at.is_some()) else {
             return Vec::new();
         };
-        if now < since + QUIET {
+        if now < since + QUIET.max(self.rtt) {
             return Vec::new();
         }
         self.step = Step::Opened(now);
@@ -227,7 +258,7 @@ impl Puncher {
     }
 
     fn opened(&mut self, now: u64, since: u64, facts: &PunchFacts) -> Vec<PunchEffect> {
-        if now >= since + OPENING {
+        if now >= since + self.extended(OPENING) {
             return self.give_up(now);
         }
         let theirs = facts.theirs.as_ref().filter(|theirs| theirs.epoch == self.epoch);

@@ -10,7 +10,10 @@ use super::{Navigator, Pair};
 use crate::mesh::candidates::Locality;
 use crate::mesh::diff::ObservedDevice;
 use crate::mesh::fallback::Fallback;
-use crate::mesh::path::{PathEffect, PathEvent, ProbeWay};
+use crate::mesh::path::{PathEffect, PathEvent, ProbeWay, RouteContext};
+
+/// How long a path has to answer after the first sign that an outage is over, in milliseconds.
+const RETURN_TIMEOUT: u64 = 2000;
 
 /// What the probes of one peer show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +60,36 @@ impl Navigator {
         }
     }
 
+    /// Passes on to a peer's path and hole punching what other probes and the peer's report show.
+    ///
+    /// Trying another endpoint ends the WireGuard session, and hole punching closes the hole. Neither helps while one
+    /// end is cut off altogether. So in a short outage both wait until the peer shows that it is there, through a relay
+    /// or by reporting the failure.
+    pub(super) fn update_context(&mut self, now: u64, peer: &str) {
+        let (Some(pair), Some(member)) = (self.pairs.get(peer), self.members.get(peer)) else { return };
+        let path_to = |relay: &str| self.pairs.get(relay).map(|pair| &pair.path);
+        let is_down = |relay: &str| path_to(relay).is_some_and(|path| path.state() == PathState::Unreachable);
+        let relay_rtt = pair.path.route().relay().and_then(|relay| path_to(relay)?.rtt());
+        let context = RouteContext {
+            rtt: pair.delivery.rtt.max(relay_rtt.unwrap_or_default()),
+            works: pair.delivery.works == Some(true),
+            relays_down: pair.path.assigned().relay().is_some() && pair.path.relays().all(is_down),
+        };
+        let is_cut_off = pair.path.is_in_short_outage(now)
+            && !context.works
+            && member.reports.state(&self.own.name) == PathState::Direct;
+        let Some(pair) = self.pairs.get_mut(peer) else { return };
+        pair.path.set_context(context);
+        pair.puncher.set_rtt(pair.path.line_rtt());
+        let until = now + RETURN_TIMEOUT + pair.path.line_rtt();
+        if is_cut_off {
+            pair.path.pin_endpoint(until);
+        }
+        if is_cut_off || pair.path.is_answering() {
+            pair.puncher.postpone(until);
+        }
+    }
+
     /// Leaves or rejoins the controller's route to a peer. `before` is the route before the latest probes were judged.
     pub(super) fn steer(&mut self, now: u64, peer: &str, before: &Route) {
         let Some(pair) = self.pairs.get(peer) else { return };
@@ -71,6 +104,7 @@ impl Navigator {
     }
 
     /// The first relay by name that this node reaches, preferably one that reached the peer when it last reported.
+    /// If one end reaches no relay, it is the one that worked last.
     fn common_relay(&self, peer: &str) -> Option<Arc<str>> {
         let is_reached = |relay: &&String| {
             self.pairs.get(*relay).is_some_and(|pair| pair.path.state() == PathState::Direct)
@@ -78,7 +112,9 @@ impl Navigator {
         let misses_peer = |relay: &&String| {
             self.members.get(*relay).is_none_or(|relay| relay.reports.state(peer) != PathState::Direct)
         };
-        self.relays.iter().filter(is_reached).min_by_key(misses_peer).map(|relay| relay.as_str().into())
+        let last = self.pairs.get(peer)?.last_relay.as_deref().and_then(|last| self.relays.get(last));
+        let rank = |relay: &&String| misses_peer(relay).then(|| Some(*relay) != last);
+        self.relays.iter().filter(is_reached).min_by_key(rank).or(last).map(|relay| relay.as_str().into())
     }
 }
 
@@ -91,13 +127,20 @@ impl Pair {
         if route.relay() != self.path.route().relay() {
             self.delivery.route_changed(now);
         }
-        self.fallback = Fallback::on_assignment(now, &route, &self.path, &self.delivery);
+        self.fallback =
+            Fallback::on_assignment(now, &route, &self.path, &self.delivery, self.last_relay.clone());
         self.path.set_route(now, route, self.fallback.route());
     }
 
     pub(super) fn answered(&mut self, now: u64, sequence: u64) {
-        if !self.delivery.answered(now, sequence) {
+        if self.delivery.answered(now, sequence) {
+            self.last_relay = self.path.route().relay().map(Into::into);
+        } else {
+            let losses = self.path.route_losses();
             self.path.on(now, PathEvent::Answer(sequence));
+            if self.path.route_losses() < losses {
+                self.delivery.path_recovered();
+            }
         }
     }
 
@@ -106,7 +149,7 @@ impl Pair {
         let losses = self.path.route_losses();
         let effects = self.path.poll(now);
         if self.path.route_losses() > losses {
-            self.delivery.lost(now);
+            self.delivery.path_lost(now);
         }
         if !effects.is_empty() {
             self.delivery.path_probed();
