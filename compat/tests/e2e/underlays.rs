@@ -1,4 +1,4 @@
-//! The mesh on less usual networks: IPv6 alone, homes with both families, routed private networks, and no UDP at all.
+//! The mesh on less usual networks: IPv6 alone, homes with both families, routed private networks, slow lines, no UDP.
 
 use std::net::SocketAddr;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use litek8s_compat::within;
 use litek8s_lab::{Home, Layout, Member, Nat, Part};
 
-use super::homes::{BEHIND_NAT, GUARD, Mesh};
+use super::homes::{BEHIND_NAT, GUARD, Mesh, pod};
 
 /// Waits for a direct path, and returns the endpoint at which one node reaches the other.
 fn endpoint(mesh: &Mesh, from: &Member, to: &Member) -> Result<SocketAddr> {
@@ -75,6 +75,41 @@ async fn nodes_of_a_routed_private_network_reach_each_other() -> Result<()> {
     mesh.cluster.passed()
 }
 
+/// A home's line comes back from an outage with a round trip of three seconds, so every first answer is late.
+#[tokio::test]
+async fn a_slow_line_carries_direct_and_relayed_traffic() -> Result<()> {
+    let nodes = [Member::Node(1), Member::Node(2), Member::Server];
+    let [slow, peers @ ..] = &nodes;
+    let homes = vec![Home { nodes: 1, nat: Nat::FullyRandom, ..Home::default() }; 2];
+    let mesh = Mesh::up("meshslow", Layout { homes, ..Layout::homes() }, &nodes).await?;
+    let await_view = |state: &str| {
+        within(GUARD, state, || {
+            for peer in peers {
+                let path = format!("/api/v1/nodes/{peer}/proxy/metrics");
+                let series = format!(r#"litek8s_peer_reachability{{peer="{slow}",state="{state}"}} 1"#);
+                ensure!(
+                    mesh.cluster.kubectl.ok(&["get", "--raw", &path])?.contains(&series),
+                    "not at {peer}"
+                );
+            }
+            Ok(())
+        })
+    };
+    mesh.goes(slow, &peers[0], "via server")?;
+    await_view("reachable")?;
+    mesh.dev(&["shape", "home-1", "--loss", "100"])?;
+    await_view("unreachable")?;
+    mesh.dev(&["shape", "home-1", "--delay", "1500"])?;
+    await_view("reachable")?;
+    let address = mesh.address(slow)?.to_string();
+    for peer in peers {
+        within(GUARD, "an echo", || {
+            mesh.cluster.run(&pod(peer), &["ping", "-nqc1", "-W10", "-s1300", &address])
+        })?;
+    }
+    mesh.cluster.passed()
+}
+
 /// A node whose UDP is dropped says so, and joins the mesh when that ends. Its peer is behind a full cone NAT.
 #[tokio::test]
 async fn a_node_without_udp_says_what_to_do() -> Result<()> {
@@ -86,8 +121,11 @@ async fn a_node_without_udp_says_what_to_do() -> Result<()> {
     mesh.is(blocked, BEHIND_NAT, "True", "UDPBlocked")?;
     mesh.is(cone, BEHIND_NAT, "False", "Open")?;
     mesh.goes(blocked, cone, "unreachable")?;
+    mesh.is(blocked, "NetworkUnavailable", "True", "NoMeshPath")?;
+    mesh.is(cone, "NetworkUnavailable", "False", "InMesh")?;
     mesh.cluster.run(&Member::Home(1), &["nft", "flush chain ip dev-home lossy"])?;
     mesh.goes(blocked, cone, "direct")?;
+    mesh.is(blocked, "NetworkUnavailable", "False", "InMesh")?;
     mesh.is(blocked, BEHIND_NAT, "True", "EndpointIndependent")?;
     mesh.all_ask()?;
     mesh.cluster.passed()
