@@ -3,6 +3,7 @@
 //! The kernel cannot filter a conntrack dump by the addresses that are needed here. So the whole table is dumped, and
 //! each matching connection is deleted by its tuple.
 
+mod inbound;
 mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,8 @@ use crate::wire::{
     Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages, read_address,
 };
 use crate::{KernelError, Netns};
+pub use inbound::InboundConnection;
+use inbound::read_inbound;
 pub use review::{Connection, Conntrack, Review, review_connections};
 
 /// `NFNL_SUBSYS_CTNETLINK`
@@ -43,8 +46,13 @@ struct Tuple {
     reply_destination: IpAddr,
 }
 
-/// Deletes every connection that one of `flows` selects, and returns how many there were.
-pub(crate) fn forget(socket: &mut NetfilterSocket, flows: &[Flow]) -> Result<usize, KernelError> {
+/// Deletes every connection that one of `flows` selects, except the inbound ones to an address in `spared`, and returns
+/// how many there were.
+pub(crate) fn forget(
+    socket: &mut NetfilterSocket,
+    flows: &[Flow],
+    spared: &BTreeSet<IpAddr>,
+) -> Result<usize, KernelError> {
     let mut by_address: BTreeMap<IpAddr, Vec<&Flow>> = BTreeMap::new();
     for flow in flows {
         let (Flow::Address(address) | Flow::PodSource { pod: address, .. } | Flow::Pod { pod: address, .. }) =
@@ -58,7 +66,10 @@ pub(crate) fn forget(socket: &mut NetfilterSocket, flows: &[Flow]) -> Result<usi
             .flatten()
             .any(|flow| selects(flow, tuple))
     };
-    delete_where(socket, |connection| read_tuple(connection).is_some_and(|tuple| selected(&tuple)))
+    delete_where(socket, |connection| {
+        read_tuple(connection).is_some_and(|tuple| selected(&tuple))
+            && !read_inbound(connection).is_some_and(|inbound| spared.contains(&inbound.service.ip()))
+    })
 }
 
 /// A UDP flow that conntrack knows.

@@ -306,8 +306,20 @@ impl Kernel {
     /// # Errors
     /// When the connections cannot be listed, or the kernel refuses a deletion.
     pub fn forget(&self, flows: Vec<Flow>) -> impl Future<Output = Result<(), KernelError>> + Send + use<> {
+        self.forget_except(flows, BTreeSet::new())
+    }
+
+    /// Like [`forget`](Self::forget), but keeps each [`InboundConnection`](crate::InboundConnection) to one of `spared`.
+    ///
+    /// # Errors
+    /// When the connections cannot be listed, or the kernel refuses a deletion.
+    pub fn forget_except(
+        &self,
+        flows: Vec<Flow>,
+        spared: BTreeSet<IpAddr>,
+    ) -> impl Future<Output = Result<(), KernelError>> + Send + use<> {
         let netns = self.netns.clone();
-        let run = move || conntrack::forget(&mut NetfilterSocket::open(&netns)?, &flows);
+        let run = move || conntrack::forget(&mut NetfilterSocket::open(&netns)?, &flows, &spared);
         async move {
             let count = tokio::task::spawn_blocking(run).await.map_err(|_| KernelError::Closed)??;
             tracing::debug!(count, "connections forgotten");

@@ -26,6 +26,7 @@ mod wireguard;
 
 mod announce;
 mod arp;
+mod broadcast;
 mod conntrack;
 mod datagrams;
 mod echo;
@@ -44,8 +45,10 @@ mod prober;
 mod tun;
 
 pub use api_vip::{ApiVip, ApiVipLink, ApiVipLocation};
+pub use broadcast::{Broadcast, BroadcastSocket};
 pub use conntrack::{
-    Connection, Conntrack, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where, review_connections,
+    Connection, Conntrack, InboundConnection, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where,
+    review_connections,
 };
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use dns_link::{DNS_DEVICE, DnsLink};
@@ -62,13 +65,14 @@ pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
 pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
-    BaseChain, CLAMP_MSS_CHAIN, CachedTable, Counters, LOG_CHAIN_PREFIX, PodPort, PodTables, PortGuard,
-    TableWatch, TableWriter, base_chains, map_host_ports, masquerade_pods,
+    BaseChain, CLAMP_MSS_CHAIN, CachedTable, Counters, FrameForwarder, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN,
+    PodPort, PodTables, PortGuard, TableWatch, TableWriter, base_chains, map_host_ports, masquerade_pods,
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;
 pub use policy_routing::{PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, Vxlan};
 pub use probe::{MissingFeature, probe};
 pub use prober::{Asker, Claim, Prober};
+pub use routing::DRAIN_PROTOCOL;
 pub use tun::Tun;
 pub use wireguard::{PrivateKey, WireguardDevice};

@@ -14,6 +14,7 @@ mod read;
 mod transaction;
 
 mod cached;
+mod forwarder;
 mod inspect;
 mod pods;
 mod ports;
@@ -21,7 +22,8 @@ mod watch;
 mod writer;
 
 pub use cached::CachedTable;
-pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX};
+pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN};
+pub use forwarder::FrameForwarder;
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use pods::{PodTables, map_host_ports, masquerade_pods};
 pub use ports::{PodPort, PortGuard};

@@ -4,6 +4,7 @@
 //! a packet with any addresses reaches the node that its route names. The link has no remote and no neighbours of its
 //! own (`external`). Entries of other protocol numbers are never changed.
 
+mod dummy;
 mod messages;
 mod model;
 
@@ -59,14 +60,16 @@ impl PolicyRouting {
         let (mut routes, mut rules) = (BTreeMap::new(), BTreeSet::new());
         for message in self.list().await? {
             if let Message::NewRoute(route) = &message {
-                routes.extend(messages::read_route(route, self.protocol, &names));
+                routes.extend(messages::read_route(route, self.protocol, self.link, &names));
             } else if let Message::NewRule(rule) = &message {
                 rules.extend(messages::read_rule(rule, self.protocol));
             }
         }
-        // Narrow routes come first, because they are the exceptions to wide ones.
+        // Narrow routes come first, because they are the exceptions to wide ones. A router needs the route to its link.
         let mut wanted: Vec<_> = desired.routes.iter().collect();
-        wanted.sort_by_key(|(key, _)| std::cmp::Reverse(key.destination.prefix_len()));
+        wanted.sort_by_key(|(key, route)| {
+            (!matches!(route, PolicyRoute::Link(_)), std::cmp::Reverse(key.destination.prefix_len()))
+        });
         for (key, route) in wanted {
             let flags = match routes.remove(key) {
                 Some(Some(found)) if found == *route => continue,

@@ -62,7 +62,7 @@ impl Prober {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let opened = netns.run(|| -> nix::Result<(OwnedFd, Option<OwnedFd>)> {
             let arp = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll)?;
-            bind_to_arp(&arp)?;
+            bind_to(&arp, arp::ETH_P_ARP)?;
             let ndp = match socket(AddressFamily::Inet6, SockType::Raw, flags, SockProtocol::IcmpV6) {
                 Ok(socket) => {
                     only_advertisements(&socket)?;
@@ -189,7 +189,7 @@ fn read_ndp(socket: &OwnedFd) -> nix::Result<Option<Claim>> {
     Ok(claim.map(|(address, mac)| Claim { address: address.into(), mac, interface }))
 }
 
-async fn hear<T>(
+pub(crate) async fn hear<T>(
     socket: &AsyncFd<OwnedFd>,
     read: fn(&OwnedFd) -> nix::Result<Option<T>>,
 ) -> Result<T, KernelError> {
@@ -214,10 +214,10 @@ pub(crate) fn registered(socket: OwnedFd) -> Result<AsyncFd<OwnedFd>, KernelErro
 }
 
 #[allow(unsafe_code, reason = "no safe wrapper binds to one protocol on all interfaces")]
-fn bind_to_arp(socket: &OwnedFd) -> nix::Result<()> {
+pub(crate) fn bind_to(socket: &OwnedFd, ether_type: u16) -> nix::Result<()> {
     let address = libc::sockaddr_ll {
         sll_family: libc::AF_PACKET.try_into().unwrap_or_default(),
-        sll_protocol: arp::ETH_P_ARP.to_be(),
+        sll_protocol: ether_type.to_be(),
         sll_ifindex: 0,
         sll_hatype: 0,
         sll_pkttype: 0,

@@ -29,6 +29,11 @@ pub(crate) type Names = BTreeMap<u32, String>;
 
 /// Our routing protocol number in the terms of the rtnetlink crate.
 pub(crate) const OURS: RouteProtocol = RouteProtocol::Other(PROTOCOL);
+/// The protocol number of the rules and routes for the connections of VIPs that have left. They share the VIPs' mark
+/// bits, and are no conflict.
+pub const DRAIN_PROTOCOL: u8 = 115;
+/// The label of the dummy address, which is neither a VIP nor an address of the node.
+pub(crate) const DUMMY_LABEL: &str = "litek8s-drain";
 
 /// The metric of our IPv6 addresses (`IFA_RT_PRIORITY`, Linux 4.18). With these flags it marks them on kernels before
 /// 5.18, which ignore `IFA_PROTO`. It has no effect, because it is meant for the prefix route.
@@ -66,7 +71,7 @@ pub(crate) enum FoundAddress {
 
 /// Reads an address. The API's VIP is neither the agent's nor the node's, and is left out.
 pub(crate) fn read_address(message: &AddressMessage, names: &Names) -> Option<FoundAddress> {
-    if is_api_vip(message) {
+    if is_api_vip(message) || is_dummy(message) {
         return None;
     }
     let interface = names.get(&message.header.index)?.clone();
@@ -102,6 +107,13 @@ pub(crate) fn read_address(message: &AddressMessage, names: &Names) -> Option<Fo
     } else {
         FoundAddress::Foreign(interface, address)
     })
+}
+
+pub(crate) fn is_dummy(message: &AddressMessage) -> bool {
+    message
+        .attributes
+        .iter()
+        .any(|attribute| matches!(attribute, AddressAttribute::Label(label) if label == DUMMY_LABEL))
 }
 
 pub(crate) fn address_message(index: u32, key: &AddressKey, address: Option<&Address>) -> AddressMessage {
@@ -283,7 +295,8 @@ pub(crate) fn read_rule(message: &RuleMessage) -> Option<FoundRule> {
         return plain.then_some(FoundRule::Ours(rule));
     }
     let Rule { family, priority, mark, mask, table, .. } = rule;
-    (mask != 0).then_some(FoundRule::Foreign(ForeignRule { family, priority, mark, mask, table }))
+    (mask != 0 && protocol != RouteProtocol::from(DRAIN_PROTOCOL))
+        .then_some(FoundRule::Foreign(ForeignRule { family, priority, mark, mask, table }))
 }
 
 /// Reads a rule regardless of its protocol. Returns the rule, its protocol, and whether it is free of attributes that a

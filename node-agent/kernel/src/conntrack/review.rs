@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
 use super::{
-    NESTED, NEW, ORIGINAL, REPLY, SUBSYSTEM, ZONE, change_each, local_addresses, read_tuple, write_deletion,
+    InboundConnection, NESTED, NEW, ORIGINAL, REPLY, SUBSYSTEM, ZONE, change_each, local_addresses,
+    read_inbound, read_tuple, write_deletion,
 };
 use crate::wire::{Attributes, NLM_F_REQUEST, NetfilterSocket, Writer};
 use crate::{KernelError, Netns};
@@ -103,6 +104,19 @@ impl Conntrack {
                 write_deletion(requests, family, attributes);
             }
         })
+    }
+
+    /// Shows `visit` each open TCP connection whose destination this node translates. Reads the whole table.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub fn inbound(
+        &self,
+        namespace: &Netns,
+        mut visit: impl FnMut(InboundConnection),
+    ) -> Result<(), KernelError> {
+        self.change_each(namespace, |_, _, entry| read_inbound(entry).into_iter().for_each(&mut visit))
+            .map(drop)
     }
 
     /// After a failure the socket is closed, because it may hold the rest of a dump.

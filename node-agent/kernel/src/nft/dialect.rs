@@ -3,7 +3,7 @@
 //! Such a chain is empty in the model. Its rules are written whenever the chain is added or flushed, and it reads as
 //! foreign when it has any others, so it is repaired like the rest of its table.
 
-use super::constants::{BRIDGE, INET};
+use super::constants::{BRIDGE, INET, NETDEV};
 use super::expression::{Program, fixed};
 
 /// How the names of the chains that log begin; see [`TableWriter::open_logging`](crate::TableWriter::open_logging).
@@ -13,15 +13,24 @@ pub const LOG_CHAIN_PREFIX: &str = "log-";
 /// size in a TCP SYN to what the packet's route carries. It may be reached from the hooks forward, output and postrouting.
 pub const CLAMP_MSS_CHAIN: &str = "clamp-mss";
 
+/// The name of a regular chain that is empty in the model. The writer gives it one rule, which drops every TCP segment
+/// that does not open a connection.
+pub const ONLY_SYN_CHAIN: &str = "only-syn";
+
+/// In family `netdev`, a base chain is named by this and its interface.
+pub(super) const INGRESS_CHAIN_PREFIX: &str = "from-";
+
 /// The kind of a table.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Dialect {
-    /// Of family `inet`, and all in the model but [`CLAMP_MSS_CHAIN`].
+    /// Of family `inet`, and all in the model but [`CLAMP_MSS_CHAIN`] and [`ONLY_SYN_CHAIN`].
     Plain,
     /// Of family `inet`, with chains that log to this group.
     Logging(u16),
     /// Of family `bridge`, with the rules of a [`PortGuard`](crate::PortGuard).
     Ports,
+    /// Of family `netdev`, with the rules of a [`FrameForwarder`](crate::FrameForwarder).
+    Forwarding,
 }
 
 impl Dialect {
@@ -30,17 +39,25 @@ impl Dialect {
         match self {
             Self::Plain | Self::Logging(_) => INET,
             Self::Ports => BRIDGE,
+            Self::Forwarding => NETDEV,
         }
+    }
+
+    /// The interface that the chain with this name is attached to, in a family that has such chains.
+    pub(super) fn device(self, chain: &str) -> Option<&str> {
+        chain.strip_prefix(INGRESS_CHAIN_PREFIX).filter(|_| self.family() == NETDEV)
     }
 
     /// The rules of the chain with this name, if they are fixed.
     pub(super) fn fixed_rules(self, chain: &str) -> Option<Vec<Program>> {
         match self {
+            Self::Plain if chain == ONLY_SYN_CHAIN => Some(vec![fixed::only_syn()]),
             Self::Plain => (chain == CLAMP_MSS_CHAIN).then(|| vec![fixed::clamp_mss()]),
             Self::Logging(group) => {
                 chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])
             }
             Self::Ports => fixed::port_rules(chain),
+            Self::Forwarding => self.device(chain).map(|_| fixed::forwarding_rules()),
         }
     }
 }

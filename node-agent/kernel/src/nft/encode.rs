@@ -47,7 +47,10 @@ impl<'a> Encoder<'a> {
                 self.elements(change, name, kind, elements);
             }
             Change::AddChain(name, base) => {
-                self.message(change, message::NEW_CHAIN, NEW, |writer| write_chain(writer, name, *base));
+                let device = self.dialect.device(name);
+                self.message(change, message::NEW_CHAIN, NEW, |writer| {
+                    write_chain(writer, name, *base, device)
+                });
             }
             Change::DeleteChain(name) => {
                 self.message(change, message::DELETE_CHAIN, 0, |writer| writer.string(3, name));
@@ -114,12 +117,15 @@ impl<'a> Encoder<'a> {
     }
 }
 
-fn write_chain(writer: &mut Writer, name: &str, base: Option<Base>) {
+fn write_chain(writer: &mut Writer, name: &str, base: Option<Base>, device: Option<&str>) {
     writer.string(3, name);
     if let Some(base) = base {
         writer.nest(4, |writer| {
             writer.be32(1, base.hook as u32);
             writer.put(2, &base.priority.to_be_bytes());
+            if let Some(device) = device {
+                writer.string(3, device);
+            }
         });
         writer.put(5, &verdict::ACCEPT.to_be_bytes());
         writer.string(7, base.kind.name());

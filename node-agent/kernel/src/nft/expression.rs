@@ -110,6 +110,8 @@ enum Expression {
     HostToNetwork(Register),
     /// Lowers the TCP option "maximum segment size"; the kernel never raises it.
     StoreMss(Register),
+    /// Sends the frame out of the interface with this index, and ends the chain.
+    Forward(Register),
 }
 
 /// Where a register's value comes from, or goes to.
@@ -137,6 +139,9 @@ const MARK: Origin = Origin::Meta(3);
 const LINK_TYPE: Origin = Origin::Meta(8);
 const FAMILY: Origin = Origin::Meta(15);
 const PROTOCOL: Origin = Origin::Meta(16);
+/// The 16 bits of the IP header with the TTL or hop limit: checksums are updated in such words.
+const IPV4_TTL_WORD: Origin = Origin::Payload(NETWORK_HEADER, 8, 2);
+const IPV6_TTL_WORD: Origin = Origin::Payload(NETWORK_HEADER, 6, 2);
 const ICMP_TYPE: Origin = Origin::Payload(TRANSPORT_HEADER, 0, 1);
 const SOURCE_PORT: Origin = Origin::Payload(TRANSPORT_HEADER, 0, 2);
 const DESTINATION_PORT: Origin = Origin::Payload(TRANSPORT_HEADER, 2, 2);

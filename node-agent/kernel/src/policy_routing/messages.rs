@@ -98,6 +98,10 @@ pub(super) fn route(
         PolicyRoute::Throw => message.header.kind = RouteType::Throw,
         PolicyRoute::Unreachable => message.header.kind = RouteType::Unreachable,
         PolicyRoute::Discard => attributes.push(RouteAttribute::Oif(index(vxlan, names)?)),
+        PolicyRoute::Link(link) => {
+            message.header.scope = RouteScope::Link;
+            attributes.push(RouteAttribute::Oif(index(link, names)?));
+        }
         PolicyRoute::Via(router, link) => {
             attributes.push(RouteAttribute::Gateway((*router).into()));
             attributes.push(RouteAttribute::Oif(index(link, names)?));
@@ -141,6 +145,7 @@ fn encapsulation(id: u64, local: IpAddr, remote: IpAddr) -> Result<[RouteAttribu
 pub(super) fn read_route(
     message: &RouteMessage,
     protocol: RouteProtocol,
+    vxlan: &str,
     names: &Names,
 ) -> Option<(RouteKey, Option<PolicyRoute>)> {
     let (key, _) = read_any_route(message, names).filter(|_| message.header.protocol == protocol)?;
@@ -161,7 +166,9 @@ pub(super) fn read_route(
     let route = match (message.header.kind, router, tunnel) {
         (RouteType::Throw, ..) => Some(PolicyRoute::Throw),
         (RouteType::Unreachable, ..) => Some(PolicyRoute::Unreachable),
-        (RouteType::Unicast, None, None) => Some(PolicyRoute::Discard),
+        (RouteType::Unicast, None, None) => {
+            Some(link.filter(|link| link != vxlan).map_or(PolicyRoute::Discard, PolicyRoute::Link))
+        }
         (RouteType::Unicast, Some(router), None) => link.map(|link| PolicyRoute::Via(router, link)),
         (RouteType::Unicast, None, Some(fields)) => read_tunnel(fields, mtu),
         _ => None,

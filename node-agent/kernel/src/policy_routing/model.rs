@@ -107,4 +107,6 @@ pub enum PolicyRoute {
         /// An MTU in bytes that the kernel does not lower (`mtu lock`).
         mtu: Option<u32>,
     },
+    /// To the neighbours on this interface.
+    Link(String),
 }

@@ -112,7 +112,8 @@ impl Machine {
             | Expression::Log { .. }
             | Expression::RouteMss(_)
             | Expression::HostToNetwork(_)
-            | Expression::StoreMss(_) => None,
+            | Expression::StoreMss(_)
+            | Expression::Forward(_) => None,
         }
     }
 

@@ -1,10 +1,11 @@
-//! The rules that the model cannot express, as programs: those that log, clamp the segment size, and guard the pods'
-//! bridge ports.
+//! The rules that the model cannot express, as programs: those that log, clamp the segment size, test TCP's flags, forward
+//! frames, and guard the pods' bridge ports.
 
-use litek8s_nft::{Family, Selector, Verdict, protocol};
+use litek8s_nft::{Family, Field, Selector, Verdict, protocol};
 
 use super::{
-    Expression, ICMP_TYPE, LINK_HEADER, NETWORK_HEADER, Origin, PROTOCOL, Program, TRANSPORT_HEADER, origin,
+    Expression, ICMP_TYPE, IPV4_TTL_WORD, IPV6_TTL_WORD, LINK_HEADER, NETWORK_HEADER, Origin, PROTOCOL,
+    Program, Register, TRANSPORT_HEADER, icmp, origin, words,
 };
 use crate::nft::ports::{chain, set};
 
@@ -35,6 +36,54 @@ const BRIDGE_GROUP: ([u8; 6], [u8; 6]) = ([0xff, 0xff, 0xff, 0xff, 0xff, 0], [0x
 const MULTICAST: ([u8; 6], [u8; 6]) = ([1, 0, 0, 0, 0, 0], [1, 0, 0, 0, 0, 0]);
 const TCP_FLAGS: Origin = Origin::Payload(TRANSPORT_HEADER, 13, 1);
 const SYN: ([u8; 1], [u8; 1]) = ([0x02], [0x02]);
+const NO_SYN: ([u8; 1], [u8; 1]) = ([0x02], [0]);
+/// `meta iif`, and `PACKET_HOST`.
+const INPUT_INDEX: Origin = Origin::Meta(4);
+const THIS_HOST: [u8; 1] = [0];
+/// The TTL that marks a packet as forwarded. Hosts begin with at most 128 or with 255, and no path has 95 hops.
+const FORWARDED_TTL: u8 = 160;
+/// The bytes of an ICMP error before the packet that it quotes.
+const ICMP_HEADER: u32 = 8;
+/// A register behind the longest key of a connection.
+const NEXT_HOST: Register = 12;
+
+/// `tcp flags & syn == 0 drop`
+pub(in crate::nft) fn only_syn() -> Program {
+    rule().is(PROTOCOL, &[protocol::TCP]).masked(TCP_FLAGS, NO_SYN).then(Expression::Counter).drop()
+}
+
+/// The name of the map from a client's and a Service's address and port to a hardware address.
+pub(in crate::nft) fn forwarded_connections(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "connections-ipv4",
+        Family::V6 => "connections-ipv6",
+    }
+}
+
+/// The rules of a [`FrameForwarder`](crate::FrameForwarder): for a connection's segments, and for the errors that path
+/// MTU discovery needs, which quote a reply.
+pub(in crate::nft) fn forwarding_rules() -> Vec<Program> {
+    let mut rules = Vec::new();
+    // With the type of the error, the offset and length of the source address, and the length of the IP header.
+    for (family, ether_type, error, source, length, header) in
+        [(Family::V4, IPV4, 3, 12, 4, 20), (Family::V6, IPV6, 2, 8, 16, 40)]
+    {
+        let arriving = |protocol: u8| {
+            rule().is(PACKET_TYPE, &THIS_HOST).is(ETHER_TYPE, &ether_type).is(PROTOCOL, &[protocol])
+        };
+        let segment = [
+            Selector::Source(family),
+            Selector::SourcePort,
+            Selector::Destination(family),
+            Selector::DestinationPort,
+        ];
+        let quoted = [(source + length, length), (header + 2, 2), (source, length), (header, 2)]
+            .map(|(offset, length)| Origin::Payload(TRANSPORT_HEADER, ICMP_HEADER + offset, length));
+        rules.push(arriving(protocol::TCP).forward_once(family, segment.map(origin)));
+        rules.push(arriving(icmp(family)).is(ICMP_TYPE, &[error]).forward_once(family, quoted));
+    }
+    rules
+}
 
 /// `tcp flags syn tcp option maxseg size set rt mtu`
 pub(in crate::nft) fn clamp_mss() -> Program {
@@ -139,6 +188,40 @@ impl Program {
 
     fn member(self, set: &str) -> Self {
         self.then(Expression::Member { key: 0, set: set.to_owned(), negated: false })
+    }
+
+    /// `ip ttl != 160 ether saddr set ether daddr ether daddr set KEY map @connections ip ttl set 160 fwd to iif`, with the
+    /// lookup before all changes.
+    fn forward_once(mut self, family: Family, key: [Origin; 4]) -> Self {
+        let (ttl_offset, ttl_word, mask, xor) = match family {
+            Family::V4 => (8, IPV4_TTL_WORD, vec![0, 0xff], vec![FORWARDED_TTL, 0]),
+            Family::V6 => (7, IPV6_TTL_WORD, vec![0xff, 0], vec![0, FORWARDED_TTL]),
+        };
+        self.0.extend([
+            Expression::Load(0, Origin::Payload(NETWORK_HEADER, ttl_offset, 1)),
+            Expression::Compare {
+                register: 0,
+                first: vec![FORWARDED_TTL],
+                last: vec![FORWARDED_TTL],
+                negated: true,
+            },
+        ]);
+        let address = words(Field::Address(family));
+        let columns = [0, address, address + 1, 2 * address + 1].into_iter().zip(key);
+        self.0.extend(columns.map(|(register, column)| Expression::Load(register, column)));
+        self.0.extend([
+            Expression::Map { key: 0, map: forwarded_connections(family).to_owned(), into: Some(NEXT_HOST) },
+            Expression::Load(0, HARDWARE_DESTINATION),
+            Expression::Store(origin(Selector::HardwareSource), 0),
+            Expression::Store(HARDWARE_DESTINATION, NEXT_HOST),
+            Expression::Load(0, ttl_word),
+            Expression::Bitwise { register: 0, mask, xor },
+            Expression::Store(ttl_word, 0),
+            Expression::Counter,
+            Expression::Load(0, INPUT_INDEX),
+            Expression::Forward(0),
+        ]);
+        self
     }
 
     fn accept(self) -> Self {

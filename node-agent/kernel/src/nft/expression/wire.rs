@@ -1,7 +1,7 @@
 //! Single expressions, to and from netlink attributes (`NFTA_EXPR_…`). The attributes' numbers are those of
 //! `enum nft_NAME_attributes` in `linux/netfilter/nf_tables.h`, for the expression with that name.
 
-use super::{Expression, Origin, Register, family_number, numbered_family};
+use super::{Expression, IPV4_TTL_WORD, Origin, Register, TRANSPORT_HEADER, family_number, numbered_family};
 use crate::nft::datum::{read_verdict, write_verdict};
 use crate::wire::{Attributes, Writer};
 
@@ -19,8 +19,9 @@ const UPDATE: u32 = 1;
 const FULLY_RANDOM: u32 = 0x10;
 /// `NF_NAT_RANGE_MAP_IPS` and `NF_NAT_RANGE_PROTO_SPECIFIED`, which the kernel sets itself.
 const IMPLIED_NAT_FLAGS: u32 = 0x3;
-/// `NFT_PAYLOAD_CSUM_INET`, and the offset of the checksum in a UDP header, the only header that we write to.
+/// `NFT_PAYLOAD_CSUM_INET`, and the offset of the checksum in a UDP and in an IPv4 header.
 const UDP_CHECKSUM: (u32, u32) = (1, 6);
+const IPV4_CHECKSUM: (u32, u32) = (1, 10);
 /// `NFT_RT_TCPMSS`
 const ROUTE_MSS: [(u16, u32); 1] = [(2, 3)];
 /// `NFT_BYTEORDER_HTON`, and the bytes in all and of each value.
@@ -85,6 +86,7 @@ pub(super) fn write(writer: &mut Writer, expression: &Expression) {
             writer.be32(1, VERDICT_REGISTER);
             writer.nest(2, |writer| write_verdict(writer, verdict));
         }),
+        Expression::Forward(interface) => put(writer, "fwd", [(1, Register(*interface))]),
         Expression::Counter => put(writer, "counter", []),
         Expression::Notrack => put(writer, "notrack", []),
         Expression::Limit { per_second, burst } => {
@@ -118,7 +120,8 @@ fn write_origin(writer: &mut Writer, origin: Origin, register: Register, store: 
         Origin::Original(key) => put(writer, "ct", [register(4), (2, Number(key)), (3, Bytes(&[0]))]),
         Origin::Payload(header, offset, length) => {
             let place = [register(5), (2, Number(header)), (3, Number(offset)), (4, Number(length))];
-            let checksum = store.then_some([(6, Number(UDP_CHECKSUM.0)), (7, Number(UDP_CHECKSUM.1))]);
+            let checksum =
+                checksum_of(origin).filter(|_| store).map(|(kind, at)| [(6, Number(kind)), (7, Number(at))]);
             put(writer, "payload", place.into_iter().chain(checksum.into_iter().flatten()));
         }
         Origin::AddressType(of) => {
@@ -128,6 +131,12 @@ fn write_origin(writer: &mut Writer, origin: Origin, register: Register, store: 
             put(writer, "numgen", [register(1), (2, Number(modulus)), (3, Number(RANDOM))])
         }
     }
+}
+
+/// The checksum that a store has to update. UDP's is the only transport header that we write to.
+fn checksum_of(origin: Origin) -> Option<(u32, u32)> {
+    let udp = matches!(origin, Origin::Payload(TRANSPORT_HEADER, ..)).then_some(UDP_CHECKSUM);
+    udp.or((origin == IPV4_TTL_WORD).then_some(IPV4_CHECKSUM))
 }
 
 fn put<'a>(writer: &mut Writer, name: &str, arguments: impl IntoIterator<Item = (u16, Argument<'a>)>) {
@@ -169,8 +178,10 @@ pub(super) fn read(expression: Attributes<'_>) -> Option<Expression> {
         "meta" => access(Origin::Meta(number(2)), 3)?,
         "ct" if data.get(3).is_none() => access(Origin::Ct(number(2)), 4)?,
         "ct" if data.get(3)? == [0] => access(Origin::Original(number(2)), 4)?,
-        "payload" if register(5).is_none() || (number(6), number(7)) == UDP_CHECKSUM => {
-            access(Origin::Payload(number(2), number(3), number(4)), 5)?
+        "payload" => {
+            let origin = Origin::Payload(number(2), number(3), number(4));
+            let checksum = register(5).and(checksum_of(origin)).unwrap_or_default();
+            access(origin, 5).filter(|_| (number(6), number(7)) == checksum)?
         }
         "fib" if number(2) == ADDRESS_TYPE => Expression::Load(register(1)?, Origin::AddressType(number(3))),
         "numgen" if (number(3), number(4)) == (RANDOM, 0) => {
@@ -218,6 +229,7 @@ pub(super) fn read(expression: Attributes<'_>) -> Option<Expression> {
         "reject" => {
             Expression::Reject(number(1), data.get(2).and_then(<[u8]>::first).copied().unwrap_or_default())
         }
+        "fwd" if data.get(2).is_none() => Expression::Forward(register(1)?),
         "counter" => Expression::Counter,
         "notrack" => Expression::Notrack,
         // Attribute 4 is the unit, packets or bytes, and 5 has the flag that inverts the limit.
