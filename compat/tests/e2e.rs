@@ -102,6 +102,8 @@ mod nemesis;
 mod node_death;
 #[path = "e2e/oidc.rs"]
 mod oidc;
+#[path = "e2e/open_connections.rs"]
+mod open_connections;
 #[path = "e2e/outages.rs"]
 mod outages;
 #[path = "e2e/placement.rs"]

@@ -16,6 +16,7 @@ import bgp
 import checks
 import gateway_clients
 import mesh_peers
+from handover import open_connections
 from harness.programs import prepare_process
 from harness.upstream_cluster import Settings, UpstreamCluster
 from harness.waiting import eventually, expect
@@ -63,6 +64,7 @@ def as_the_pod_network(release: Release) -> None:
         step(check, release)
     step(mesh_peers.laptop, release)
     step(checks.doctor, release)
+    step(open_connections, release)
     step(checks.uninstall, release)
 
 

@@ -18,6 +18,11 @@ const MAX_MISSED: u32 = 11;
 /// slow rounds, because the ports of a restarted switch come up one by one.
 const MAX_UNWITNESSED: u32 = 8;
 
+/// How many rounds of half a second cover a timeout. The monitors and the election both probe at that pace.
+pub(crate) fn slow_rounds(timeout: Duration) -> u32 {
+    u32::try_from(timeout.as_millis().div_ceil(SLOW_ROUND.as_millis())).unwrap_or(u32::MAX)
+}
+
 /// What the rounds so far show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -37,15 +42,27 @@ pub(crate) struct Silence {
     missed: u32,
     /// The rounds since a witness last answered.
     unwitnessed: u32,
+    /// How many slow rounds the host may miss after the quick ones.
+    extra_rounds: u32,
 }
 
 impl Silence {
     pub(crate) fn starting_at(due: Instant) -> Self {
-        Self { due, verdict: None, rounds: 0, missed: 0, unwitnessed: 0 }
+        Self { due, verdict: None, rounds: 0, missed: 0, unwitnessed: 0, extra_rounds: 0 }
     }
 
     pub(crate) fn after_answer(now: Instant) -> Self {
         Self::starting_at(now + QUIET)
+    }
+
+    /// Puts the verdict `Absent` off by `timeout`.
+    pub(crate) fn extended_by(self, timeout: Duration) -> Self {
+        Self { extra_rounds: slow_rounds(timeout), ..self }
+    }
+
+    /// Whether the host has missed all quick rounds.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.missed >= MAX_MISSED
     }
 
     pub(crate) fn witness_answered(&mut self) {
@@ -63,11 +80,11 @@ impl Silence {
         self.missed = self.missed.saturating_add(u32::from(self.is_suspect() && self.unwitnessed == 0));
         if self.unwitnessed >= MAX_UNWITNESSED {
             (self.verdict, self.missed) = (Some(Verdict::Unwitnessed), 0);
-        } else if self.missed >= MAX_MISSED {
+        } else if self.missed >= MAX_MISSED.saturating_add(self.extra_rounds) {
             self.verdict = Some(Verdict::Absent);
         }
         self.rounds = self.rounds.saturating_add(1);
         self.unwitnessed = self.unwitnessed.saturating_add(1);
-        self.due = now + if self.verdict.is_some() { SLOW_ROUND } else { ROUND };
+        self.due = now + if self.verdict.is_some() || self.is_overdue() { SLOW_ROUND } else { ROUND };
     }
 }

@@ -20,6 +20,7 @@ mod rounds;
 
 mod contest;
 mod detect;
+mod handover;
 mod session;
 
 mod egress;
@@ -145,7 +146,12 @@ impl Vips {
         inputs.push(api.run().boxed());
         let peers = last.as_ref().map(|last| last.bgp_peers.clone()).unwrap_or_default();
         let peers = bgp::PeerSource::new(client.clone(), options.agent_namespace.clone(), peers);
+        let exclusive = last.iter().flat_map(|last| &last.candidates).filter(|one| !one.is_anycast());
+        let drains = last.iter().flat_map(|last| last.drains.clone());
+        let (handover, tasks) = handover::Handover::open(exclusive.map(|one| one.vip.clone()), drains)?;
+        inputs.extend(tasks);
         let owner = Owner {
+            handover,
             bgp: bgp::Bgp::new(peers, &context.metrics),
             kernel,
             index,
@@ -248,6 +254,7 @@ impl Component for Vips {
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
         cleanup::remove(kernel, &options.state_dir).await?;
         filters::remove()?;
+        handover::remove().await?;
         Ok(egress::forget(&options.state_dir)?)
     }
 }

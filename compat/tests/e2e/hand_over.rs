@@ -81,7 +81,8 @@ async fn a_drained_node_hands_its_vip_over_without_overlap_and_with_a_short_gap(
         ensure!(seen.questions() > 1000, "asked {} times in {:?}", seen.questions(), seen.lasted);
         ensure!(seen.holders().len() == 2, "answered by {:?}", seen.holders());
         ensure!(seen.overlap() == 0, "{} questions were answered by both", seen.overlap());
-        // The datagrams of a client are answered by the next node. A TCP connection ends, and the client gets an error.
+        // The datagrams of a client are answered by the next node. A TCP connection to a socket of the node itself ends,
+        // and the client gets an error.
         let ended = ask(&mut client).err().map(|error| error.kind());
         ensure!(ended == Some(ErrorKind::ConnectionReset), "the connection: {ended:?}");
         gaps.push(seen.gap());

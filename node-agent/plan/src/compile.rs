@@ -47,6 +47,13 @@ impl Plan {
     pub fn accepts(&self, vip: &str) -> bool {
         !self.problems.get(vip).is_some_and(|problems| problems.iter().any(Problem::refuses))
     }
+
+    /// Lets the replies of a VIP that has just left pass if they have one of `marks`: the caller routes those.
+    pub fn pass_former_replies(&mut self, mask: u32, marks: impl Iterator<Item = u32>) {
+        if let Some(table) = &mut self.desired.nft {
+            table::pass_former_replies(table, mask, &marks.collect());
+        }
+    }
 }
 
 /// A VIP that is part of the plan, with its normalised networks.

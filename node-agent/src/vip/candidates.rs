@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use litek8s_crds::extended::VipNetworkSpec;
@@ -29,6 +30,9 @@ pub(crate) struct Candidate {
     /// Its route, if the VipNetwork is advertised by BGP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertisement: Option<Advertisement>,
+    /// That of the VipNetwork.
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
+    pub(crate) failover_timeout: Duration,
 }
 
 /// A node with its `InternalIP`s.
@@ -48,6 +52,7 @@ impl Candidate {
             successors: Vec::new(),
             is_shared: true,
             advertisement: None,
+            failover_timeout: Duration::ZERO,
         }
     }
 
@@ -92,6 +97,10 @@ impl Placements {
         before != after
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<VipPlacement>> {
+        self.0.values()
+    }
+
     /// The VipAddresses that name `node` as a successor.
     pub(crate) fn of_successor<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a VipAddress> {
         self.0.values().filter(move |one| rank(one, node).is_some()).map(|one| &one.address)
@@ -125,6 +134,7 @@ impl Placements {
             Candidate {
                 vip: vips::with_own_gateway(vip, network),
                 advertisement: bgp.map(|bgp| Advertisement::new(placement, bgp, rank)),
+                failover_timeout: network.map(VipNetworkSpec::failover_timeout).unwrap_or_default(),
                 uid: placement.metadata.uid.clone().unwrap_or_default(),
                 predecessors: nodes.clone().take(rank).collect(),
                 successors: nodes.skip(rank + 1).collect(),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use litek8s_kernel::{Applied, Kernel};
-use litek8s_plan::{Desired, Facts, compile, diff};
+use litek8s_plan::{Desired, Facts, Flow, Op, compile, diff};
 
 use super::bgp;
 use super::ledger::Ledger;
@@ -19,6 +19,8 @@ pub(super) async fn remove(kernel: Kernel, state_dir: &Path) -> anyhow::Result<(
     let known = State::new(state_dir).load();
     if let Some(known) = &known {
         bgp::withdraw(&known.saved.bgp_peers).await;
+        let drained = known.saved.drains.iter().map(|drain| Op::Forget(Flow::Address(drain.vip.address())));
+        log_failures(kernel.apply(&drained.collect::<Vec<_>>()).await);
     }
     fall_silent(&kernel, &ledger, known).await?;
     for _ in 0..CLEANUP_ATTEMPTS {

@@ -88,6 +88,11 @@ impl Connectivity {
         self.0.get(interface).is_some_and(|link| link.has_answered && link.silent_rounds >= LOST_ROUNDS)
     }
 
+    /// For how many rounds no host has answered on the interface.
+    pub(super) fn silent_rounds(&self, interface: &str) -> u32 {
+        self.0.get(interface).map_or(0, |link| link.silent_rounds)
+    }
+
     /// Whether a host has answered lately on any interface.
     pub(super) fn is_connected(&self) -> bool {
         self.0.values().any(|link| link.has_answered && link.silent_rounds < ISOLATED_ROUNDS)

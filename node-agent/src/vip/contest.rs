@@ -3,6 +3,9 @@
 //! The network is asked before an address is added. The agent waits less than the RFC demands, because on the segments
 //! that VIPs are on, a holder answers within milliseconds. An answer that arrives later, within the RFC's time, still
 //! counts as a conflict.
+//!
+//! The node that an address was just taken from is no stranger: it releases the address as soon as it hears of the move.
+//! So an address in place is not yielded to it, and one that waits for it is asked for without a backoff.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,6 +28,9 @@ const WHOLE: Duration = Duration::from_secs(2);
 const FREE: Duration = Duration::from_secs(10);
 /// The pause before a host that has the address is asked again. It doubles each time, up to the longest one.
 const PAUSE: Exponential = Exponential::new(Duration::from_secs(2), Duration::from_secs(60));
+/// The same for the former holder, and how long its answer is awaited: until a question has been repeated twice.
+const FORMER_PAUSE: Duration = Duration::from_millis(500);
+const FORMER_TIMEOUT: Duration = Duration::from_millis(700);
 /// The delay before a claim is answered: the API may be about to report that the address moved.
 const HOLD_BACK: Duration = Duration::from_secs(1);
 /// The shortest interval between two defences of an address (RFC 5227, section 2.4, `DEFEND_INTERVAL`).
@@ -44,6 +50,8 @@ pub(crate) struct Contests {
     held: BTreeMap<Place, Held>,
     claims: BTreeMap<Place, Claim>,
     leaving: BTreeMap<IpAddr, Leaving>,
+    /// The addresses whose VipAddress on another node has ended: that node's hardware address, and when.
+    former: BTreeMap<IpAddr, (Option<Mac>, Instant)>,
 }
 
 /// Another node is giving an address up, or is about to.
@@ -82,8 +90,13 @@ impl Contests {
     pub(crate) fn judge(&mut self, place: Place, in_place: bool, now: Instant) -> (Option<Contest>, bool) {
         let asked = self.asked.get(&place).copied();
         if let Some(held) = self.held.get(&place).copied() {
-            let silent = asked.filter(|asked| *asked > held.heard).is_some_and(|asked| now >= asked + WHOLE);
-            if !silent {
+            let silent = asked
+                .filter(|asked| *asked > held.heard)
+                .is_some_and(|asked| now >= asked + self.answer_timeout(place, held.mac));
+            if in_place && self.is_former(place.1, held.mac) {
+                let claim = Claim { mac: held.mac, heard: held.heard, defend: Some(now), defended: None };
+                self.claims.insert(place, claim);
+            } else if !silent {
                 let ask = now >= held.again && asked.is_none_or(|asked| asked < held.again);
                 if ask {
                     self.asked.insert(place, now);
@@ -126,6 +139,33 @@ impl Contests {
     /// network. A host that answers is considered its holder.
     pub(crate) fn ask(&mut self, place: Place, now: Instant) {
         self.asked.insert(place, now);
+        // The address may have moved back meanwhile.
+        self.former.remove(&place.1);
+    }
+
+    /// Records that the VipAddress of another node has ended, whether or not that node knows.
+    pub(crate) fn moved_from(&mut self, address: IpAddr, mac: Option<Mac>, now: Instant) {
+        self.former.insert(address, (mac, now));
+    }
+
+    /// Whether another node had the address a moment ago.
+    pub(crate) fn has_moved(&self, address: IpAddr) -> bool {
+        self.former.contains_key(&address)
+    }
+
+    fn is_former(&self, address: IpAddr, mac: Mac) -> bool {
+        self.former.get(&address).is_some_and(|(former, _)| *former == Some(mac))
+    }
+
+    /// After how long without an answer a host no longer has an address.
+    fn answer_timeout(&self, place: Place, mac: Mac) -> Duration {
+        if self.is_former(place.1, mac) { FORMER_TIMEOUT } else { WHOLE }
+    }
+
+    /// Records a node's own report that it has removed an address, and returns whether that ends a conflict.
+    pub(crate) fn released(&mut self, place: Place, mac: Mac) -> bool {
+        let held = self.held.extract_if(place..=place, |_, held| held.mac == mac).count();
+        held + self.claims.extract_if(place..=place, |_, claim| claim.mac == mac).count() > 0
     }
 
     /// Another node, with hardware address `mac`, is giving an address up. `comes` names the VipNetwork if the address
@@ -155,15 +195,17 @@ impl Contests {
     /// Records another host's claim to an address.
     pub(crate) fn claimed(&mut self, place: Place, mac: Mac, now: Instant) {
         let asked = self.asked.get(&place).copied();
+        let is_former = self.is_former(place.1, mac);
+        let pause = |answers| if is_former { FORMER_PAUSE } else { PAUSE.delay(answers) };
         if let Some(held) = self.held.get_mut(&place) {
             if asked.is_some_and(|asked| asked > held.heard) {
                 held.answers = held.answers.saturating_add(1);
-                held.again = now + PAUSE.delay(held.answers);
+                held.again = now + pause(held.answers);
             }
             (held.mac, held.heard) = (mac, now);
         } else if asked.is_some_and(|asked| now < asked + WHOLE) {
             self.claims.remove(&place);
-            self.held.insert(place, Held { mac, heard: now, again: now + PAUSE.delay(0), answers: 0 });
+            self.held.insert(place, Held { mac, heard: now, again: now + pause(0), answers: 0 });
         } else {
             let claim =
                 self.claims.entry(place).or_insert(Claim { mac, heard: now, defend: None, defended: None });
@@ -191,12 +233,19 @@ impl Contests {
         self.held.retain(|place, _| places.contains(place));
         self.claims.retain(|place, claim| places.contains(place) && now < claim.heard + TELL);
         self.leaving.retain(|_, leaving| now < leaving.heard + HAND_OVER);
+        for (place, held) in &self.held {
+            if let Some((_, since)) = self.former.get_mut(&place.1).filter(|(mac, _)| *mac == Some(held.mac))
+            {
+                *since = now;
+            }
+        }
+        self.former.retain(|_, (_, since)| now < *since + HAND_OVER);
     }
 
     /// When the state changes next without an event.
     pub(crate) fn next(&self, now: Instant) -> Option<Instant> {
         let asked = self.asked.iter().flat_map(|(place, asked)| {
-            let whole = self.held.contains_key(place).then_some(*asked + WHOLE);
+            let whole = self.held.get(place).map(|held| *asked + self.answer_timeout(*place, held.mac));
             [Some(self.usable(*place, *asked)), whole].into_iter().flatten()
         });
         let held = self.held.values().map(|held| held.again);

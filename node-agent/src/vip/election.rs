@@ -3,7 +3,8 @@
 //!
 //! - A node takes a VIP that has been silent for some rounds in which other hosts answered. As with VRRP's skew time
 //!   (RFC 5798, section 6.1), it waits longer for each node before it. A VIP that answers is never taken.
-//! - A holder that hears nobody withdraws the VIP in fewer rounds than a successor waits.
+//! - A holder that hears nobody withdraws the VIP in fewer rounds than a successor waits. The network's failover timeout
+//!   delays both.
 //! - A holder that hears another host claim the VIP withdraws it: that host may have it from the API.
 //! - An anycast VIP is held by its node and all successors at once. Each only decides whether its own link works.
 //!
@@ -19,6 +20,7 @@ use litek8s_plan::{Mac, Vip};
 use litek8s_reachability::Reachability;
 use tokio::time::Instant;
 
+use crate::silence::slow_rounds;
 use crate::vip::candidates::Candidate;
 use crate::vip::connectivity::{ByInterface, Connectivity, Round};
 use crate::vip::vips::Unusable;
@@ -177,6 +179,17 @@ impl Election {
         probes
     }
 
+    /// Whether this node has withdrawn its VIPs and hears nobody. No wait is being counted then, so rounds may be short.
+    pub(crate) fn awaits_link(&self) -> bool {
+        let is_idle = |entry: &Entry| {
+            !entry.is_held()
+                && entry.candidate.is_shared
+                && !self.connectivity.is_up(&entry.candidate.vip.interface)
+        };
+        let is_cut_off = |entry: &Entry| matches!(&entry.role, Role::Standby(standby) if standby.was_cut_off);
+        self.entries.values().all(is_idle) && self.entries.values().any(is_cut_off)
+    }
+
     /// Records a round without the API. `is_suspect`: the hosts that this node monitors have all gone silent.
     pub(crate) fn record(&mut self, round: &Round, view: &Reachability, is_suspect: bool) -> Vec<Transition> {
         self.rounds = self.rounds.wrapping_add(1);
@@ -185,10 +198,13 @@ impl Election {
         for (&address, Entry { candidate, role, .. }) in &mut self.entries {
             let interface = &candidate.vip.interface;
             match role {
+                Role::Holder { .. }
+                    if links.silent_rounds(interface) <= slow_rounds(candidate.failover_timeout)
+                        && !candidate.failover_timeout.is_zero() => {}
                 Role::Holder { .. } => {
                     let may_be_taken = candidate.other_nodes().next().is_some() && links.is_lost(interface);
                     if may_be_taken || (candidate.is_shared && links.is_isolated(is_suspect)) {
-                        *role = Role::Standby(Standby::unsettled());
+                        *role = Role::Standby(Standby::cut_off());
                         transitions.push(Transition::Withdrawn(address));
                     }
                 }

@@ -12,6 +12,7 @@ use kube::ResourceExt;
 use litek8s_crds::extended::{VipGateway, VipNetwork, VipNetworkSpec};
 use litek8s_crds::{Selector, VipAddress, VipConfig, VipConfigSpec, VipGuard, VipPlacement, VipRoute, names};
 use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
+use litek8s_podspec::failover;
 
 use crate::change::Change;
 use crate::vip::candidates::{Candidate, Placements};
@@ -28,7 +29,7 @@ pub(crate) struct Seen {
     /// Its `podCIDRs`.
     pub(crate) pod_networks: Vec<IpNet>,
     pub(crate) labels: BTreeMap<String, String>,
-    /// Whether its `Ready` condition is True.
+    /// Whether its `Ready` condition is True, and no server has found it dead.
     pub(crate) ready: bool,
 }
 
@@ -37,6 +38,10 @@ impl Seen {
         let listed = node.status.iter().filter_map(|status| status.addresses.as_ref()).flatten();
         let internal = listed.filter(|address| address.type_ == "InternalIP");
         let conditions = node.status.iter().filter_map(|status| status.conditions.as_ref()).flatten();
+        let is_dead = conditions.clone().any(|found| {
+            found.type_ == failover::CONDITION_REACHABLE
+                && found.reason.as_deref() == Some(failover::REASON_DEAD)
+        });
         let mut ready = conditions.filter(|found| found.type_ == "Ready" && found.status == "True");
         let pod_cidrs =
             node.spec.iter().flat_map(|spec| spec.pod_cidrs.as_deref().unwrap_or(spec.pod_cidr.as_slice()));
@@ -45,7 +50,7 @@ impl Seen {
             pod_networks: pod_cidrs.filter_map(|cidr| cidr.parse().ok()).collect(),
             addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
             labels: node.labels().clone(),
-            ready: ready.next().is_some(),
+            ready: ready.next().is_some() && !is_dead,
         }
     }
 }

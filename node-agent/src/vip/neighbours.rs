@@ -19,6 +19,7 @@ use litek8s_crds::{VipAddress, VipPlacement, names};
 use tokio::time::Instant;
 
 use crate::change::Change;
+use crate::silence::slow_rounds;
 use crate::vip::index::Seen;
 use crate::vip::presence::{Key, Target};
 use crate::vip::vips;
@@ -60,6 +61,8 @@ impl Place {
 struct Record {
     answered: bool,
     missed: u32,
+    /// How many of those it missed until this node last heard nobody. They do not count against it.
+    excused: u32,
 }
 
 /// The known state of the other nodes.
@@ -167,11 +170,11 @@ impl Neighbours {
     /// Records that a host claimed an address.
     pub(crate) fn answered(&mut self, address: IpAddr) {
         for (place, record) in self.asked.values_mut().filter(|(place, _)| place.address == address) {
-            *record = Record { answered: true, missed: 0 };
+            *record = Record { answered: true, ..Record::default() };
             self.unreachable.remove(&place.node);
         }
         for (_, record) in self.routers.values_mut().filter(|(router, _)| *router == address) {
-            *record = Record { answered: true, missed: 0 };
+            *record = Record { answered: true, ..Record::default() };
         }
     }
 
@@ -193,9 +196,14 @@ impl Neighbours {
     /// Evaluates the questions so far, and returns the addresses to ask for next, by interface.
     pub(crate) fn tick(&mut self, now: Instant) -> BTreeMap<String, Vec<IpAddr>> {
         let mut silent: BTreeMap<String, bool> = BTreeMap::new();
+        let deaf: BTreeSet<String> = self.networks.keys().filter(|name| self.deaf(name)).cloned().collect();
+        for (_, record) in self.asked.values_mut().filter(|(place, _)| deaf.contains(&place.network)) {
+            record.excused = record.missed;
+        }
         for ((node, network), (place, record)) in &self.asked {
+            let extra = self.networks.get(network).map_or(0, |spec| slow_rounds(spec.failover_timeout()));
             let is_expected = record.answered || self.may_have_died_unseen(place);
-            let missed = is_expected && record.missed >= MISSES && !self.deaf(network);
+            let missed = is_expected && record.missed - record.excused >= MISSES.saturating_add(extra);
             let all = silent.entry(node.clone()).or_insert(true);
             *all &= missed;
         }
@@ -349,6 +357,7 @@ impl Neighbours {
                 interface: spec.interface_on(&self.own).to_owned(),
                 router: spec.gateway_on(&self.own).parse().ok()?,
                 vip: place.address,
+                failover_timeout: spec.failover_timeout(),
                 addresses: own.chain(further.take(FURTHER_VIPS).map(|other| other.address)).collect(),
             })
         };

@@ -7,6 +7,7 @@
 mod advertise;
 mod contested;
 mod forgetting;
+mod moves;
 mod offline;
 mod pass;
 mod report;
@@ -44,6 +45,7 @@ use crate::vip::election::Election;
 use crate::vip::filters::FilterState;
 use crate::vip::fitness::Says;
 use crate::vip::gateways::{Question, Ways};
+use crate::vip::handover::Handover;
 use crate::vip::index::{Index, Seen};
 use crate::vip::ledger::Ledger;
 use crate::vip::metrics::AgentMetrics;
@@ -155,6 +157,7 @@ pub(crate) struct Owner {
     pub(crate) rounds: watch::Sender<Option<rounds::Request>>,
     pub(crate) election: Election,
     pub(crate) bgp: Bgp,
+    pub(crate) handover: Handover,
     /// Tells the gate for pods that the gateways are in the kernel.
     pub(crate) gateway_source: watch::Sender<egress::GatewaySource>,
     /// The entries for `litek8s doctor` on this node.
@@ -297,6 +300,11 @@ impl Owner {
                 }
                 () = self.bgp.changed() => due = sooner(due, SETTLE_MOVES),
                 Some(event) = events.recv() => due = sooner(due, self.hear(event)),
+                Some(notice) = self.handover.notices.recv() => {
+                    if self.receive_notice(&notice) {
+                        due = sooner(due, SETTLE_MOVES);
+                    }
+                }
                 notice = monitor.next() => match notice {
                     // Routes of other programs only matter for the next hops of gateway pods.
                     Some(Notice::ForeignRoute) if self.memory.hops.is_empty() => {}
@@ -369,10 +377,13 @@ impl Owner {
     fn hear(&mut self, event: Event) -> Duration {
         match event {
             Event::Address { all, own } => {
+                self.record_former_holders(&all);
+                let has_moved = self.end_lingering(&all);
                 let is_successor = self.index.placement(all);
                 let Some(change) = own else {
                     return match (self.election.takeovers().next(), is_successor) {
                         (Some(_), _) => SETTLE_MOVES,
+                        (None, _) if has_moved => SETTLE_MOVES,
                         (None, true) => SETTLE_STANDBY,
                         (None, false) => FULL_PASS,
                     };
@@ -534,6 +545,7 @@ impl Owner {
                     .into_iter()
                     .chain(self.memory.deadline(started))
                     .chain(self.election.deadline())
+                    .chain(self.handover.deadline())
                     .chain(self.bgp.sessions.deadline());
                 deadlines.map(|at| at.saturating_duration_since(now)).chain(self.silence(now)).min()
             }

@@ -32,6 +32,8 @@ pub(crate) struct Target {
     pub(crate) vip: IpAddr,
     /// The node's own addresses, and some of its other VIPs in the network.
     pub(crate) addresses: Vec<IpAddr>,
+    /// That of the VipNetwork.
+    pub(crate) failover_timeout: Duration,
 }
 
 /// The hardware address that last answered for a target, and the rounds since. They end with a verdict.
@@ -62,7 +64,7 @@ impl Presence {
         self.absent.retain(|_, (_, macs)| !macs.contains(&mac));
         for (target, silence) in self.targets.values_mut() {
             if address == target.vip || silence.is_some_and(|(known, _)| known == mac) {
-                *silence = Some((mac, Silence::after_answer(now)));
+                *silence = Some((mac, Silence::after_answer(now).extended_by(target.failover_timeout)));
             } else if let Some((_, silence)) = silence.as_mut().filter(|_| address == target.router) {
                 silence.witness_answered();
             }
@@ -76,7 +78,7 @@ impl Presence {
 
     /// The nodes that have answered within the last second or so.
     pub(crate) fn present(&self) -> impl Iterator<Item = &String> {
-        self.undecided().map(|(node, _)| node)
+        self.undecided().filter(|(_, silence)| !silence.is_overdue()).map(|(node, _)| node)
     }
 
     fn undecided(&self) -> impl Iterator<Item = (&String, Silence)> {

@@ -15,6 +15,8 @@ use crate::vip::owner::Event;
 
 /// How long a round waits for answers.
 const ROUND: Duration = Duration::from_millis(500);
+/// The same while only the return of the link is awaited.
+const SHORT_ROUND: Duration = Duration::from_millis(200);
 /// How many addresses that were not probed a round records on an interface.
 const MAX_UNSOLICITED: usize = 16;
 
@@ -25,6 +27,7 @@ pub(crate) struct Request {
     /// Which of them are VIPs.
     pub(crate) vips: BTreeSet<IpAddr>,
     pub(crate) interfaces: BTreeMap<String, Interface>,
+    pub(crate) is_short: bool,
 }
 
 impl Request {
@@ -77,7 +80,8 @@ async fn probe(prober: &mut Option<Prober>, request: &Request) -> Result<Round, 
             let _ = prober.ask_from(interface, &addresses, sender).await;
         }
     }
-    let (mut round, mut end) = (Round::default(), std::pin::pin!(tokio::time::sleep(ROUND)));
+    let duration = if request.is_short { SHORT_ROUND } else { ROUND };
+    let (mut round, mut end) = (Round::default(), std::pin::pin!(tokio::time::sleep(duration)));
     loop {
         let (claim, is_reply) = tokio::select! {
             // On a busy machine an answer may be waiting when its round ends.

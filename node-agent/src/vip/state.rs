@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::bgp::Peers;
 use super::candidates::Candidate;
 use super::egress::StartingPods;
+use super::handover::Drain;
 use crate::boot;
 use crate::client_gateways::ClientGateways;
 
@@ -56,6 +57,9 @@ pub(crate) struct Saved {
     /// The VipConfig's `defaultLoadBalancer`; `None` in files of older agents.
     #[serde(default)]
     pub(crate) is_default_balancer: Option<bool>,
+    /// The VIPs that have left, and whose connections go on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) drains: Vec<Drain>,
 }
 
 /// What the node keeps closed, as far as the facts do not say it.

@@ -21,6 +21,11 @@ pub(crate) fn key_of(address: &VipAddress) -> String {
     )
 }
 
+/// The VIP, if it can be read.
+pub(crate) fn address_of(address: &VipAddress) -> Option<IpAddr> {
+    address.spec.virtual_cidr.parse().ok().as_ref().map(IpNet::addr)
+}
+
 /// Whether the VipAddress is being deleted and waits for its node to release it.
 pub(crate) fn waits(address: &VipAddress) -> bool {
     let metadata = &address.metadata;

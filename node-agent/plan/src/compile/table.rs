@@ -116,6 +116,24 @@ pub(super) fn table(
     table
 }
 
+pub(super) fn pass_former_replies(table: &mut Table, mask: u32, marks: &BTreeSet<u32>) {
+    const SET: &str = "draining-marks";
+    let mut former = Family::ALL.into_iter().filter_map(|family| table.sets.get(names(family).former_vips));
+    if marks.is_empty() || former.all(|set| set.elements.is_empty()) {
+        return;
+    }
+    let elements = marks.iter().map(|mark| (vec![Part::Mark(*mark)], Value::Nothing)).collect();
+    table
+        .sets
+        .insert(SET.to_owned(), Set { key: vec![Field::Mark], kind: Kind::Set, interval: false, elements });
+    table
+        .chains
+        .entry("former".to_owned())
+        .or_default()
+        .rules
+        .insert(0, within(Selector::MaskedMark(mask), SET));
+}
+
 fn add(table: &mut Table, set: &str, key: Vec<Part>, value: Value) {
     if let Some(set) = table.sets.get_mut(set) {
         set.elements.insert(key, value);

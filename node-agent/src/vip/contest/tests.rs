@@ -117,3 +117,43 @@ fn who_claims_an_address_that_leaves_this_node_is_not_fought() {
     contests.keep(&BTreeSet::new(), after(now, 500));
     assert_eq!(contests.defences(now + HOLD_BACK), BTreeSet::new());
 }
+
+const FORMER: Mac = [2, 0, 0, 0, 0, 1];
+
+/// The address has been taken from a silent node, and is asked for.
+fn taken_from_a_node() -> (Contests, Instant) {
+    let (mut contests, now) = (Contests::default(), Instant::now());
+    contests.moved_from(IP, Some(FORMER), now);
+    assert_eq!(contests.judge(PLACE, false, now), (Some(Contest::Asking), true));
+    (contests, now)
+}
+
+#[test]
+fn an_address_in_place_stays_when_its_former_holder_returns() {
+    let (mut contests, now) = taken_from_a_node();
+    let back = after(now, 500);
+    contests.claimed(PLACE, FORMER, back);
+    assert_eq!(contests.judge(PLACE, true, back), (Some(Contest::Claimed(FORMER)), false));
+    assert_eq!(contests.defences(back), BTreeSet::from([PLACE]));
+    assert!(!contests.released(PLACE, STRANGER) && contests.released(PLACE, FORMER));
+    assert_eq!(contests.judge(PLACE, true, back), (None, false));
+    contests.ask(PLACE, after(now, 9000));
+    contests.claimed(PLACE, FORMER, after(now, 9001));
+    let (contest, _) = contests.judge(PLACE, true, after(now, 9002));
+    assert_eq!(contest, Some(Contest::Held(FORMER)), "this node was unplugged, and the VIP has moved back");
+}
+
+#[test]
+fn an_address_waits_for_its_former_holder_only_while_that_has_it() {
+    for reports in [true, false] {
+        let (mut contests, mut now) = taken_from_a_node();
+        for _ in 0..100 {
+            contests.claimed(PLACE, FORMER, after(now, 1));
+            now = after(now, 1) + FORMER_PAUSE;
+            contests.keep(&BTreeSet::from([PLACE]), now);
+            assert_eq!(contests.judge(PLACE, false, now), (Some(Contest::Held(FORMER)), true));
+        }
+        let wait = if reports && contests.released(PLACE, FORMER) { FIRST } else { FORMER_TIMEOUT };
+        assert_eq!((contests.judge(PLACE, false, now + wait), wait == FIRST), ((None, false), reports));
+    }
+}

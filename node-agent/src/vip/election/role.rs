@@ -2,6 +2,7 @@
 
 use litek8s_reachability::{PeerState, Reachability};
 
+use crate::silence::slow_rounds;
 use crate::vip::candidates::{Candidate, OtherNode};
 use crate::vip::connectivity::{LOST_ROUNDS, Round};
 
@@ -36,12 +37,19 @@ pub(super) struct Standby {
     /// Whether the nodes may disagree on whose VIP it is, as they do when they boot with states of different age.
     is_unsettled: bool,
     lost_tie: bool,
+    /// Whether this node withdrew the VIP because it heard nobody, and has heard no other holder since.
+    pub(super) was_cut_off: bool,
 }
 
 impl Standby {
     /// The state of a node that held the VIP, or does not know who does.
     pub(super) fn unsettled() -> Self {
         Self { is_unsettled: true, ..Self::default() }
+    }
+
+    /// The state of a holder that hears nobody.
+    pub(super) fn cut_off() -> Self {
+        Self { was_cut_off: true, ..Self::unsettled() }
     }
 
     /// The state of a node that has left the VIP to another host, which may have done the same.
@@ -75,6 +83,12 @@ impl Standby {
             Some(false) if candidate.is_shared && !is_up => (0, 0),
             Some(false) => (0, self.silent_rounds.saturating_add(1)),
         };
+        self.was_cut_off &= self.answered_rounds == 0;
+        let answers = |node: &OtherNode| node.addresses.iter().any(|address| answer(*address) == Some(true));
+        // The switch was silent: all nodes that could have taken the VIP are back, and none has it.
+        if self.was_cut_off && self.silent_rounds > 0 && candidate.other_nodes().all(answers) {
+            return true;
+        }
         if candidate.is_anycast() {
             // While other nodes serve the VIP, this one's pods get time to start.
             return self.silent_rounds >= RESTORE_ROUNDS || self.answered_rounds >= SETTLED_ROUNDS;
@@ -97,6 +111,7 @@ impl Standby {
         let is = |node: &OtherNode, state| view.peer(&node.name).is_some_and(|peer| peer.state == state);
         let is_there = self.assigned_node_answers.unwrap_or_else(|| is(assigned, PeerState::Reachable));
         let live = candidate.predecessors.iter().filter(|node| !is(node, PeerState::Absent));
-        (self.is_unsettled || !is_there).then(|| TAKEOVER_ROUNDS + live.map(|_| SKEW_ROUNDS).sum::<u32>())
+        let takeover = TAKEOVER_ROUNDS + slow_rounds(candidate.failover_timeout);
+        (self.is_unsettled || !is_there).then(|| takeover + live.map(|_| SKEW_ROUNDS).sum::<u32>())
     }
 }

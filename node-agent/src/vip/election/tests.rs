@@ -231,3 +231,26 @@ fn a_takeover_lasts_until_the_controller_has_decided() {
         );
     }
 }
+
+#[test]
+fn a_vip_is_back_in_the_first_round_after_a_silent_switch() {
+    let mut segment = Segment::new(&[1, 2, 3]);
+    segment.nodes.values_mut().for_each(|node| node.is_cut = true);
+    assert_eq!(segment.run(16), None);
+    assert!(segment.node(1).election.awaits_link() && !segment.node(2).election.awaits_link());
+    segment.nodes.values_mut().for_each(|node| node.is_cut = false);
+    assert_eq!((segment.run(1), segment.run(100)), (Some(1), Some(1)));
+}
+
+#[test]
+fn a_longer_timeout_of_the_network_delays_holder_and_successors() {
+    let mut segment = Segment::new(&[1, 2, 3]);
+    for entry in segment.nodes.values_mut().flat_map(|node| node.election.entries.values_mut()) {
+        entry.candidate.failover_timeout = Duration::from_secs(10);
+    }
+    for is_cut in [true, false, true] {
+        segment.node(1).is_cut = is_cut;
+        assert!((0..20).all(|_| segment.run(1) == Some(1)));
+    }
+    assert_eq!(segment.run(6), Some(2));
+}

@@ -150,8 +150,10 @@ fn a_node_that_hears_nobody_on_a_network_says_nothing_of_others_there() {
         assert!(neighbours.unreachable().is_empty(), "its own cable is out");
     }
     // The router answers again, but the neighbour does not.
-    neighbours.answered(ROUTER);
-    neighbours.tick(now);
+    for _ in 0..MISSES {
+        neighbours.answered(ROUTER);
+        neighbours.tick(now);
+    }
     assert_eq!(neighbours.unreachable(), BTreeSet::from(["b".to_owned()]));
 }
 
@@ -315,5 +317,26 @@ fn the_advertisers_of_an_anycast_vip_are_probed_themselves_within_their_rack() {
         routed.spec.bgp = serde_json::from_value(bgp).unwrap();
         neighbours.network(Change::Apply(routed));
         assert_eq!(neighbours.tick(Instant::now())["eth1"], probed);
+    }
+}
+
+#[test]
+fn a_silent_switch_and_a_pause_count_against_nobody_and_a_network_may_wait_longer() {
+    for (seconds, misses) in [(None, 3), (Some(5), 13)] {
+        let (mut neighbours, mut now) = (neighbours(), Instant::now());
+        let mut public = network("public", &json!([]), &json!(null));
+        public.spec.failover_timeout_seconds = seconds;
+        neighbours.network(Change::Apply(public));
+        neighbours.tick(now);
+        neighbours.answered(Y);
+        neighbours.answered(ROUTER);
+        (0..16).for_each(|_| drop(neighbours.tick(now)));
+        for _ in 0..misses {
+            assert!(neighbours.unreachable().is_empty());
+            neighbours.answered(ROUTER);
+            now += Duration::from_secs(60);
+            neighbours.tick(now);
+        }
+        assert_eq!(neighbours.unreachable(), BTreeSet::from(["b".to_owned()]));
     }
 }

@@ -16,6 +16,8 @@ pub(super) struct Forgetting {
     under_way: Option<(BTreeSet<Flow>, Deletion)>,
     /// All waiting flows are deleted with a single dump of the table.
     waiting: BTreeSet<Flow>,
+    /// The addresses whose open inbound TCP connections that deletion keeps.
+    spared: BTreeSet<IpAddr>,
 }
 
 impl Forgetting {
@@ -23,14 +25,23 @@ impl Forgetting {
         self.waiting.extend(flows);
     }
 
+    pub(super) fn spare(&mut self, address: IpAddr, is_spared: bool) {
+        if is_spared {
+            self.spared.insert(address);
+        } else {
+            self.spared.remove(&address);
+        }
+    }
+
     /// Starts deleting the waiting flows, unless a deletion is running.
-    pub(super) fn begin<F>(&mut self, forget: impl FnOnce(Vec<Flow>) -> F)
+    pub(super) fn begin<F>(&mut self, forget: impl FnOnce(Vec<Flow>, BTreeSet<IpAddr>) -> F)
     where
         F: Future<Output = Result<(), KernelError>> + Send + 'static,
     {
         if self.under_way.is_none() && !self.waiting.is_empty() {
             let flows = std::mem::take(&mut self.waiting);
-            let task = tokio::spawn(forget(flows.iter().cloned().collect()));
+            let task =
+                tokio::spawn(forget(flows.iter().cloned().collect(), std::mem::take(&mut self.spared)));
             self.under_way = Some((flows, task));
         }
     }
@@ -71,7 +82,7 @@ mod tests {
         let vip = |last| IpAddr::from([203, 0, 113, last]);
         let flows = |all: &[u8]| all.iter().map(|last| Flow::Address(vip(*last))).collect::<Vec<_>>();
         let (begun, mut seen) = mpsc::unbounded_channel();
-        let forget = |flows: Vec<Flow>| {
+        let forget = |flows: Vec<Flow>, _: BTreeSet<IpAddr>| {
             let (end, ended) = oneshot::channel::<()>();
             begun.send((flows, end)).unwrap();
             async move { ended.await.map_err(|_| KernelError::Closed) }

@@ -49,6 +49,7 @@ impl Owner {
             probes: self.election.probes(),
             vips: self.election.candidates().map(|one| one.vip.address()).collect(),
             interfaces: links.clone(),
+            is_short: self.election.awaits_link(),
         }
     }
 
@@ -71,7 +72,7 @@ impl Owner {
         }
         self.rounds.send_if_modified(|request| {
             let Some(request) = request else { return false };
-            request.probes = self.election.probes();
+            (request.probes, request.is_short) = (self.election.probes(), self.election.awaits_link());
             true
         });
         summary(self) != before

@@ -9,7 +9,7 @@ use anyhow::Context;
 use litek8s_crds::names;
 use litek8s_kernel::{Kernel, KernelError};
 use litek8s_plan::{
-    Facts, GatewayPod, Observed, Op, Overlap, Plan, compile_with, diff, left, overlaps, recheck,
+    Facts, Flow, GatewayPod, Observed, Op, Overlap, Plan, compile_with, diff, left, overlaps, recheck,
 };
 use tokio::time::Instant;
 
@@ -58,7 +58,7 @@ impl Owner {
             if self.index.synced() {
                 self.filters.update(self.index.filters(), &known.facts.vips, &observed);
             }
-            let plan = compile_with(&facts, &self.filters.in_force);
+            let mut plan = compile_with(&facts, &self.filters.in_force);
             if let Some(unclosed) = self.filters.close_ports(&plan.desired, &observed).await?
                 && self.exclude_unclosed(&unclosed, &facts)
             {
@@ -67,6 +67,7 @@ impl Owner {
             if self.take_over(&plan).await {
                 continue;
             }
+            self.prepare_handover(&facts, &mut plan, &observed).await;
             let mut ops = diff(&plan.desired, &observed);
             if ops.iter().filter_map(added).any(|address| self.memory.forgetting.takes(address)) {
                 // The pending deletion would also hit new connections to the address that is about to be added.
@@ -82,7 +83,8 @@ impl Owner {
             }
             self.log(&ops, before.take().is_some_and(|before| before == plan.desired));
             let last = ops.iter().rposition(|op| !matches!(op, Op::Forget(_))).map_or(0, |last| last + 1);
-            let forgotten = ops.split_off(last);
+            let mut forgotten = ops.split_off(last);
+            forgotten.extend(ops.extract_if(.., |op| self.ends_draining_connections(op)));
             let applied = self.kernel.apply(&ops).await;
             for (op, error) in &applied.warnings {
                 tracing::warn!(%op, %error, "failed to apply an optional kernel operation, continuing");
@@ -119,6 +121,7 @@ impl Owner {
             }
             tracing::warn!(name, error = text, "the kernel refuses a VIP or gateway, retrying without it");
         };
+        self.handover.report(&facts);
         let over_mesh = Some(gateways::over_mesh(&facts, &plan));
         self.over_mesh.send_if_modified(|before| {
             let differs = *before != over_mesh;
@@ -147,8 +150,9 @@ impl Owner {
             self.synced.cancel();
             self.last = None;
         }
-        self.save_and_admit(known);
         self.forget(&forgotten);
+        self.finish_handover(&facts, &plan, &observed).await;
+        self.save_and_admit(known);
         if !std::mem::replace(&mut self.memory.rechecked, true) {
             self.forget(&recheck(&plan.desired));
         }
@@ -162,7 +166,8 @@ impl Owner {
     /// Saves what a successful pass was based on, and lets the pods start that waited for it.
     fn save_and_admit(&mut self, known: Saved) {
         let (filters, starting) = (self.filters.in_force.clone(), self.index.starting_pods().clone());
-        let known = Saved { bgp_peers: self.bgp.source.peers.clone(), ..known };
+        let drains = self.handover.drains().values().cloned().collect();
+        let known = Saved { bgp_peers: self.bgp.source.peers.clone(), drains, ..known };
         let candidates = self.election.candidates().cloned().collect();
         self.state.save(Saved { guards: Guards { filters, starting }, candidates, ..known });
         // Otherwise an agent that is restarted now would take the guards of these pods away.
@@ -204,11 +209,16 @@ impl Owner {
         }
     }
 
-    /// Queues the deletion of conntrack entries, and starts it if none is running.
+    /// Queues the deletion of conntrack entries, and starts it if none is running. A VIP that drains keeps its clients.
     pub(super) fn forget(&mut self, ops: &[Op]) {
         let flow = |op: &Op| if let Op::Forget(flow) = op { Some(flow.clone()) } else { None };
         self.memory.forgetting.add(ops.iter().filter_map(flow));
-        self.memory.forgetting.begin(|flows| self.kernel.forget(flows));
+        for op in ops {
+            if let Op::Forget(Flow::Address(vip)) = op {
+                self.memory.forgetting.spare(*vip, self.handover.drains().contains_key(vip));
+            }
+        }
+        self.memory.forgetting.begin(|flows, spared| self.kernel.forget_except(flows, spared));
     }
 
     /// Waits until all queued entries are deleted.

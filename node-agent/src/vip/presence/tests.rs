@@ -20,7 +20,13 @@ struct Monitor {
 }
 
 fn target(network: &str, vip: IpAddr) -> (Key, Target) {
-    let target = Target { interface: network.to_owned(), router: ROUTER, vip, addresses: vec![OWN] };
+    let target = Target {
+        interface: network.to_owned(),
+        router: ROUTER,
+        vip,
+        addresses: vec![OWN],
+        failover_timeout: Duration::ZERO,
+    };
     (("b".to_owned(), network.to_owned()), target)
 }
 
@@ -127,4 +133,17 @@ fn a_vip_that_never_answered_is_not_missed() {
     let mut monitor = Monitor::new();
     monitor.presence.monitor([target("eth1", SECOND_VIP)].into());
     assert!(!monitor.run(5_000, &ONLY_ROUTER));
+}
+
+#[test]
+fn a_longer_timeout_of_the_network_is_waited_out_in_slow_rounds() {
+    let (mut monitor, (key, target)) = (Monitor::new(), target("eth1", VIP));
+    monitor.presence.monitor([(key, Target { failover_timeout: Duration::from_secs(10), ..target })].into());
+    for _ in 0..60 {
+        assert!(!monitor.run(50_000, &[(VIP, B), (ROUTER, GATEWAY)]));
+        monitor.questions = 0;
+        assert!(!monitor.run(10_000, &ONLY_ROUTER));
+        assert!(monitor.questions < 100 && monitor.presence.present().next().is_none());
+    }
+    assert!(monitor.run(900, &ONLY_ROUTER));
 }

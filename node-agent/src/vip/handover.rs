@@ -1,0 +1,236 @@
+//! Lets clients' TCP connections outlive the move of their VIP.
+//!
+//! ```text
+//! client ─► holder ─► former holder ─► pod          the former holder has the conntrack entry
+//! client ◄─────────── former holder ◄─ pod
+//! ```
+//!
+//! - A node *drains* a VIP that has left: it keeps the open connections, routes their replies, and broadcasts a list of
+//!   them on the VIP's link.
+//! - The holder forwards exactly the listed connections, each straight to its node, however often the VIP has moved.
+//! - In a *grace period* a new holder drops the segments that it does not know: the former holder may only be silent.
+//!   Afterwards they reach an endpoint, which resets them.
+//!
+//! None of it needs the API, and none of its failures keeps a VIP from moving.
+
+mod former_holders;
+mod report;
+mod ruleset;
+mod timers;
+
+mod dataplane;
+mod forwarder;
+mod reporter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use litek8s_kernel::{BroadcastSocket, FrameForwarder, Netns};
+use litek8s_plan::{Contest, Facts, Observed, Plan, Vip};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use dataplane::Dataplane;
+use former_holders::Release;
+use forwarder::Held;
+use reporter::{Draining, Source};
+use ruleset::{Ruleset, TABLE};
+pub(crate) use timers::Drain;
+use timers::GracePeriods;
+
+/// The capacity of the channel from the tasks.
+const NOTICES: usize = 256;
+
+/// What the tasks tell the owner.
+#[derive(Debug)]
+pub(crate) enum Notice {
+    Released(Release),
+    /// No connection is left of the VIP that this node released at that time.
+    Drained(IpAddr, SystemTime),
+}
+
+/// The owner's part of all handovers.
+pub(crate) struct Handover {
+    pub(crate) notices: mpsc::Receiver<Notice>,
+    dataplane: Dataplane,
+    held: watch::Sender<Held>,
+    draining: watch::Sender<Draining>,
+    /// The VIPs on this node's interfaces. One that has to leave has no VipAddress any more.
+    present: BTreeMap<IpAddr, Vip>,
+    drains: BTreeMap<IpAddr, Drain>,
+    grace: GracePeriods,
+    /// Whether an earlier agent was in a handover, and this one has yet to hear the reports.
+    is_resuming: bool,
+    is_failing: bool,
+}
+
+impl Handover {
+    /// Continues from the VIPs that an earlier agent may have held, and from its drains. Also returns the tasks.
+    pub(crate) fn open(
+        vips: impl Iterator<Item = Vip>,
+        drains: impl Iterator<Item = Drain>,
+    ) -> anyhow::Result<(Self, [BoxFuture<'static, ()>; 2])> {
+        let namespace = Netns::current()?;
+        let socket = Arc::new(BroadcastSocket::open(&namespace, report::ETHER_TYPE)?);
+        let mut table = FrameForwarder::open(&namespace, TABLE)?;
+        let (dataplane, has_table) = Dataplane::open(&namespace)?;
+        let (notify, notices) = mpsc::channel(NOTICES);
+        let handover = Self {
+            notices,
+            dataplane,
+            held: watch::Sender::default(),
+            draining: watch::Sender::default(),
+            present: vips.map(|vip| (vip.address(), vip)).collect(),
+            drains: drains.map(|drain| (drain.vip.address(), drain)).collect(),
+            grace: GracePeriods::default(),
+            is_resuming: has_table || table.exists().unwrap_or(false),
+            is_failing: false,
+        };
+        let tasks = [
+            forwarder::run(socket.clone(), table, handover.held.subscribe(), notify.clone()).boxed(),
+            reporter::run(socket, handover.draining.subscribe(), notify).boxed(),
+        ];
+        Ok((handover, tasks))
+    }
+
+    /// Begins the drains and grace periods that a plan needs, before it is applied. `exclusive` are the VIPs that one
+    /// node holds at a time, each with whether another node may have had it until now.
+    pub(crate) async fn prepare(
+        &mut self,
+        facts: &Facts,
+        plan: &mut Plan,
+        observed: &Observed,
+        exclusive: &BTreeMap<IpAddr, bool>,
+    ) {
+        let [before, after] = [&observed.addresses, &plan.desired.addresses]
+            .map(|addresses| addresses.keys().map(|key| key.address.addr()).collect::<BTreeSet<_>>());
+        self.present.retain(|address, _| before.contains(address) && !after.contains(address));
+        for (address, vip) in &self.present {
+            self.drains.entry(*address).or_insert_with(|| Drain::new(vip.clone(), SystemTime::now()));
+        }
+        let mut held = Held::default();
+        held.macs.extend(facts.interfaces.values().filter_map(|interface| interface.mac));
+        for vip in facts.vips.iter().filter(|vip| plan.accepts(&vip.name) && after.contains(&vip.address())) {
+            let address = vip.address();
+            let Some((&has_moved, interface)) =
+                exclusive.get(&address).zip(facts.interfaces.get(&vip.interface))
+            else {
+                continue;
+            };
+            let arrives = !before.contains(&address) && (has_moved || self.drains.contains_key(&address));
+            // While two nodes have the address, each may get segments of the other's connections.
+            let is_claimed = matches!(facts.contested.get(&vip.name), Some(Contest::Claimed(_)));
+            if arrives || is_claimed || self.is_resuming {
+                self.grace.begin(address, Instant::now());
+            }
+            held.vips.insert((interface.index, address), vip.interface.clone());
+            self.present.insert(address, vip.clone());
+        }
+        self.is_resuming = false;
+        let ruleset = self.ruleset(facts, observed);
+        plan.pass_former_replies(facts.mask, ruleset.marks.values().copied());
+        let written = self.dataplane.extend(ruleset).await;
+        self.log(written);
+        // A VIP that leaves is forwarded for as long as its address would answer with resets.
+        self.held.send_if_modified(|old| {
+            let leaving =
+                old.vips.iter().filter(|((_, vip), _)| before.contains(vip) && !after.contains(vip));
+            held.vips.extend(leaving.map(|(place, interface)| (*place, interface.clone())));
+            std::mem::replace(old, held) != *old
+        });
+    }
+
+    /// Ends what is over once the plan is applied, and has the drains reported. Returns the VIPs whose connections have
+    /// to be deleted. `placed` are the VIPs of all nodes, if the API tells them.
+    pub(crate) fn finish(
+        &mut self,
+        facts: &Facts,
+        plan: &Plan,
+        observed: &Observed,
+        placed: Option<BTreeSet<IpAddr>>,
+    ) -> Vec<IpAddr> {
+        let (now, clock) = (Instant::now(), SystemTime::now());
+        let here: BTreeSet<IpAddr> = plan.desired.addresses.keys().map(|key| key.address.addr()).collect();
+        self.held
+            .send_if_modified(|held| held.vips.extract_if(.., |(_, vip), _| !here.contains(vip)).count() > 0);
+        self.grace.expire(|vip| here.contains(vip), now);
+        self.drains.retain(|vip, _| !here.contains(vip));
+        let marks = self.ruleset(facts, observed).marks;
+        let expired = self.drains.extract_if(.., |vip, drain| {
+            let is_unplaced = placed.as_ref().is_some_and(|placed| !placed.contains(vip));
+            drain.has_expired(is_unplaced, now, clock) || !marks.contains_key(vip)
+        });
+        let expired: Vec<IpAddr> = expired.map(|(vip, _)| vip).collect();
+        self.report(facts);
+        expired
+    }
+
+    /// Removes what [`Self::finish`] has ended from the kernel, and repairs the rest.
+    pub(crate) async fn sync(&mut self, facts: &Facts, observed: &Observed) {
+        let ruleset = self.ruleset(facts, observed);
+        let written = self.dataplane.sync(ruleset).await;
+        self.log(written);
+    }
+
+    /// Takes a [`Notice::Released`], and returns whether a grace period ends sooner.
+    pub(crate) fn released(&mut self, vip: IpAddr) -> bool {
+        self.grace.shorten(vip, Instant::now())
+    }
+
+    /// Takes a [`Notice::Drained`], and returns whether it ends a drain.
+    pub(crate) fn drained(&mut self, vip: IpAddr, released: SystemTime) -> bool {
+        self.drains.get(&vip).is_some_and(|drain| drain.released == released)
+            && self.drains.remove(&vip).is_some()
+    }
+
+    pub(crate) fn drains(&self) -> &BTreeMap<IpAddr, Drain> {
+        &self.drains
+    }
+
+    /// When [`Self::finish`] has something to end. The regular passes are frequent enough for a drain's own timeout.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.drains.values().filter_map(|drain| drain.unplaced_deadline).chain(self.grace.deadline()).min()
+    }
+
+    fn ruleset(&self, facts: &Facts, observed: &Observed) -> Ruleset {
+        let taken = observed.rules.iter().map(|rule| rule.mark).chain(facts.vips.iter().map(|vip| vip.mark));
+        let draining: Vec<&Vip> = self.drains.values().map(|drain| &drain.vip).collect();
+        let in_grace: Vec<&Vip> = self.grace.vips().filter_map(|vip| self.present.get(vip)).collect();
+        ruleset::compile(facts, &taken.collect(), &draining, &in_grace)
+    }
+
+    /// Has the drains reported. Their addresses must be gone: another node may add one when it reads the report.
+    pub(crate) fn report(&self, facts: &Facts) {
+        let sources = self.drains.iter().filter_map(|(vip, drain)| {
+            let interface = facts.interfaces.get(&drain.vip.interface)?;
+            Some((*vip, Source { interface: interface.index, mac: interface.mac?, released: drain.released }))
+        });
+        let draining =
+            Draining { vips: sources.collect(), cluster_networks: ruleset::cluster_networks(facts) };
+        self.draining.send_if_modified(|old| std::mem::replace(old, draining) != *old);
+    }
+
+    fn log(&mut self, written: anyhow::Result<()>) {
+        if let (Err(error), false) = (&written, self.is_failing) {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "failed to keep the connections of VIPs that move, retrying"
+            );
+        }
+        self.is_failing = written.is_err();
+    }
+}
+
+/// Removes both tables, the routes and the dummy addresses.
+pub(super) async fn remove() -> anyhow::Result<()> {
+    let namespace = Netns::current()?;
+    FrameForwarder::open(&namespace, TABLE)?.forward(&BTreeSet::new(), &BTreeMap::new())?;
+    Dataplane::open(&namespace)?.0.sync(Ruleset::default()).await
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,215 @@
+//! The table and the routes of VIPs that drain or are in their grace period. Pure.
+//!
+//! The controller may give a VIP's mark and route table to another at once. So the replies of draining VIPs get one mark
+//! for each network, from the top of the mask, and routes that need no address on the interface.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use litek8s_kernel::{ONLY_SYN_CHAIN, PolicyAction, PolicyRoute, PolicyRule, Routing};
+use litek8s_nft::{
+    Chain, ChainType, CtState, CtStatus, Datum, Family, Field, Hook, Match, Rule, Selector, Set, Statement,
+    Table, Test, Verdict, protocol,
+};
+use litek8s_plan::{Facts, Interface, RouteKey, Vip, free_mark, merged, normalise};
+
+/// The name of this table in family `inet`, and of the forwarder's in family `netdev`.
+pub(super) const TABLE: &str = "netwrangler-handover";
+const FIRST_ROUTE_TABLE: u32 = 0x4c39_0001;
+const MAIN_TABLE: u32 = 254;
+/// In the main table, every route of the host comes first.
+const METRIC: u32 = 0x4c39_0000;
+/// After connection tracking, before the filter of ports and destination NAT.
+const ARRIVAL_PRIORITY: i32 = -150;
+/// Just after the chains that mark in the table of VIPs.
+const PREROUTING_PRIORITY: i32 = 1;
+const OUTPUT_PRIORITY: i32 = -149;
+const EXIT_PRIORITY: i32 = 200;
+
+/// The kernel state for handovers. The default is none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Ruleset {
+    pub(super) table: Option<Table>,
+    pub(super) routing: Routing,
+    /// The indexes of the interfaces that would have no IPv4 address.
+    pub(super) unnumbered: BTreeSet<u32>,
+    /// The mark of each draining VIP. One that is missing cannot drain: its interface is gone, or no mark is free.
+    pub(super) marks: BTreeMap<IpAddr, u32>,
+}
+
+/// The way of replies, which the VIPs of one network share.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ReturnPath<'a> {
+    interface: &'a str,
+    connected: IpNet,
+    gateway: Option<IpAddr>,
+    routed: Vec<IpNet>,
+}
+
+impl<'a> ReturnPath<'a> {
+    fn of(vip: &'a Vip, interface: &Interface) -> Self {
+        let router = vip.gateway.filter(|_| vip.is_routed());
+        let connected = router.map_or(vip.virtual_cidr.trunc(), |router| interface.network_of(router));
+        let routed = normalise(connected, &vip.source_cidrs).routes;
+        Self { interface: &vip.interface, connected, gateway: vip.gateway, routed }
+    }
+
+    fn family(&self) -> Family {
+        Family::of(self.connected.addr())
+    }
+}
+
+/// The networks of pods and Services, and the nodes.
+pub(super) fn cluster_networks(facts: &Facts) -> Vec<IpNet> {
+    merged(
+        facts.cluster_networks.iter().copied().chain(facts.node_addresses.iter().copied().map(IpNet::from)),
+    )
+}
+
+/// `taken` are the marks that VIPs have or are about to get.
+pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], in_grace: &[&Vip]) -> Ruleset {
+    let mut ruleset = Ruleset::default();
+    if draining.is_empty() && in_grace.is_empty() {
+        return ruleset;
+    }
+    let mut table = Table::new(TABLE);
+    filter_arrivals(&mut table, draining, in_grace);
+    let mut paths: BTreeMap<ReturnPath<'_>, (&Interface, Vec<&Vip>)> = BTreeMap::new();
+    for &vip in draining {
+        if let Some(interface) = facts.interfaces.get(&vip.interface).filter(|link| link.mac.is_some()) {
+            paths.entry(ReturnPath::of(vip, interface)).or_insert((interface, Vec::new())).1.push(vip);
+        }
+    }
+    // The lowest free mark is for looking up the routes to gateway pods.
+    let reserved = free_mark(facts.mask, taken);
+    let descending = std::iter::successors(Some(facts.mask), |mark| Some(mark.checked_sub(1)? & facts.mask));
+    let free = descending.filter(|mark| ![0, reserved].contains(mark) && !taken.contains(mark));
+    let (mut replies, mut exits) = (Vec::new(), Vec::new());
+    for (((path, (interface, vips)), mark), number) in paths.iter().zip(free).zip(FIRST_ROUTE_TABLE..) {
+        ruleset.marks.extend(vips.iter().map(|vip| (vip.address(), mark)));
+        let priority = vips.iter().map(|vip| vip.priority).min().unwrap_or_default();
+        let mut rule = PolicyRule::new(path.family(), priority, PolicyAction::Lookup(number));
+        (rule.mark, rule.mask) = (mark, facts.mask);
+        ruleset.routing.rules.insert(rule);
+        add_routes(&mut ruleset, path, interface, number);
+        replies.push(mark_replies(&mut table, path, vips, facts.mask, mark));
+        let astray = [
+            is_translated(),
+            Match::is(Selector::Mark(facts.mask), Datum::Mark(mark)),
+            !Match::output(path.interface),
+        ];
+        exits.push(Rule::new(astray, [Verdict::Drop.into()]));
+    }
+    if !replies.is_empty() {
+        hook_replies(&mut table, facts, replies);
+        table.chains.insert("exits".to_owned(), Chain::filter(Hook::Postrouting, EXIT_PRIORITY, exits));
+    }
+    Ruleset { table: Some(table), ..ruleset }
+}
+
+/// Drops the segments that belong to no connection here, since they may belong to another node's. A former holder still
+/// accepts a SYN: its client has not heard of the move yet.
+fn filter_arrivals(table: &mut Table, draining: &[&Vip], in_grace: &[&Vip]) {
+    let is_unknown = Match::from(Test::CtState(CtState::NEW | CtState::INVALID));
+    let mut rules = vec![Rule::new([!is_unknown], [Verdict::Accept.into()])];
+    let (only_syn, mut untranslated) =
+        (Statement::from(Verdict::Goto(ONLY_SYN_CHAIN.to_owned())), Vec::new());
+    for family in Family::ALL {
+        let key = [Selector::InputInterface, Selector::Destination(family)];
+        let [is_draining, is_in_grace] = [("draining", draining), ("grace", in_grace)].map(|(stem, vips)| {
+            let mut set = Set::new(key.map(Selector::field));
+            for vip in vips.iter().filter(|vip| vip.family() == family) {
+                set.insert([Datum::interface(&vip.interface), vip.address().into()]);
+            }
+            table.sets.insert(name(stem, family), set);
+            Match::member(key, name(stem, family))
+        });
+        // Routed on, it would return to the holder.
+        untranslated.push(Rule::new([is_draining.clone()], [Verdict::Drop.into()]));
+        rules.push(Rule::new([is_draining.clone(), Match::protocol(protocol::TCP)], [only_syn.clone()]));
+        rules.push(Rule::new([is_draining, !Match::from(Test::LocalDestination)], [Verdict::Drop.into()]));
+        rules.push(Rule::new([is_in_grace], [only_syn.clone()]));
+    }
+    table.chains.insert(ONLY_SYN_CHAIN.to_owned(), Chain::default());
+    table.chains.insert("arrivals".to_owned(), Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, rules));
+    table
+        .chains
+        .insert("untranslated".to_owned(), Chain::filter(Hook::Forward, ARRIVAL_PRIORITY, untranslated));
+}
+
+fn add_routes(ruleset: &mut Ruleset, path: &ReturnPath<'_>, interface: &Interface, table: u32) {
+    if !interface.up {
+        return;
+    }
+    let (routes, link) = (&mut ruleset.routing.routes, PolicyRoute::Link(path.interface.to_owned()));
+    let key = |table, destination| RouteKey { table, destination, metric: METRIC };
+    routes.insert(key(table, path.connected), link.clone());
+    if let Some(gateway) = path.gateway {
+        let via = PolicyRoute::Via(gateway, path.interface.to_owned());
+        routes.extend(path.routed.iter().map(|network| (key(table, *network), via.clone())));
+    }
+    if path.family() == Family::V4 {
+        if !interface.foreign.iter().any(|own| own.addr().is_ipv4()) {
+            ruleset.unnumbered.insert(interface.index);
+        }
+        // It replaces the VIP's prefix route, by which clients passed the strict filter.
+        if interface.rp_filter == 1 && !interface.foreign.iter().any(|own| own.contains(&path.connected)) {
+            routes.insert(key(MAIN_TABLE, path.connected), link);
+        }
+    }
+}
+
+/// Adds the sets of a path, and returns the rule that marks its replies.
+fn mark_replies(table: &mut Table, path: &ReturnPath<'_>, vips: &[&Vip], mask: u32, mark: u32) -> Rule {
+    let family = path.family();
+    let [vips_name, clients_name] =
+        ["vips", "clients"].map(|stem| name(&format!("{stem}-{mark:08x}"), family));
+    let mut addresses = Set::new([Field::Address(family)]);
+    vips.iter().for_each(|vip| addresses.insert([Datum::from(vip.address())]));
+    let mut matches = vec![Match::member([Selector::OriginalDestination(family)], &vips_name)];
+    table.sets.insert(vips_name, addresses);
+    if !path.routed.contains(&family.everywhere()) {
+        matches.push(Match::member([Selector::OriginalSource(family)], &clients_name));
+        let clients = merged(path.routed.iter().copied().chain([path.connected]));
+        table.sets.insert(clients_name, network_set(family, &clients));
+    }
+    Rule::new(matches, [Statement::SetMark { mask, value: mark }])
+}
+
+/// Leads the packets of Services that leave the cluster to `replies`, from pods and from the node's own network.
+fn hook_replies(table: &mut Table, facts: &Facts, replies: Vec<Rule>) {
+    let networks = cluster_networks(facts);
+    let inside = Family::ALL.map(|family| {
+        let set = name("cluster-networks", family);
+        table.sets.insert(set.clone(), network_set(family, &networks));
+        [Selector::Destination(family), Selector::OriginalSource(family)]
+            .map(|end| Rule::new([Match::member([end], &set)], [Verdict::Accept.into()]))
+    });
+    let enter = Rule::new([is_translated()], [Verdict::Goto("replies".to_owned()).into()]);
+    let loopback = Rule::new([Match::output("lo")], [Verdict::Accept.into()]);
+    let mut output = Chain::filter(Hook::Output, OUTPUT_PRIORITY, [loopback, enter.clone()]);
+    output.base.iter_mut().for_each(|base| base.kind = ChainType::Route);
+    let chains = [
+        ("replies", Chain::regular(inside.into_iter().flatten().chain(replies))),
+        ("mark-prerouting", Chain::filter(Hook::Prerouting, PREROUTING_PRIORITY, [enter])),
+        ("mark-output", output),
+    ];
+    table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
+}
+
+fn is_translated() -> Match {
+    Test::CtStatus(CtStatus::DNAT).into()
+}
+
+fn network_set(family: Family, networks: &[IpNet]) -> Set {
+    let mut set = Set::new([Field::Address(family)]).interval();
+    for network in networks.iter().filter(|network| Family::of(network.addr()) == family) {
+        set.insert([Datum::from(*network)]);
+    }
+    set
+}
+
+fn name(stem: &str, family: Family) -> String {
+    format!("{stem}-ipv{}", if family == Family::V4 { 4 } else { 6 })
+}

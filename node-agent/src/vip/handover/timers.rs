@@ -1,0 +1,87 @@
+//! How long a former holder drains a VIP, and how long a new one waits for its report. Pure: times are arguments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use litek8s_plan::Vip;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::report::REPORT_INTERVAL;
+
+/// How long connections outlive the move of their VIP.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
+/// After how long without a VipAddress a VIP counts as deleted. A move deletes one before it creates the next.
+pub(super) const UNPLACED_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a new holder waits for a silent former one. After a real death, clients wait as long for their reset.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(15);
+/// The time in which every live former holder is heard.
+pub(super) const REPORT_TIMEOUT: Duration = REPORT_INTERVAL.saturating_add(Duration::from_secs(1));
+/// An agent that meets a deadline this much later did not run, and has not read the reports.
+const MAX_LATENESS: Duration = Duration::from_secs(1);
+
+/// A VIP that has left this node while its connections may go on.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Drain {
+    pub(crate) vip: Vip,
+    pub(super) released: SystemTime,
+    /// When it ends, unless the VIP gets a VipAddress.
+    #[serde(skip)]
+    pub(super) unplaced_deadline: Option<Instant>,
+}
+
+impl Drain {
+    pub(super) fn new(vip: Vip, released: SystemTime) -> Self {
+        Self { vip: Vip { endpoints: BTreeSet::new(), ..vip }, released, unplaced_deadline: None }
+    }
+
+    /// Whether its connections have to end. `is_unplaced`: the API answers, and has no VipAddress for the VIP.
+    pub(super) fn has_expired(&mut self, is_unplaced: bool, now: Instant, clock: SystemTime) -> bool {
+        self.unplaced_deadline =
+            is_unplaced.then(|| self.unplaced_deadline.unwrap_or(now + UNPLACED_TIMEOUT));
+        let age = clock.duration_since(self.released).unwrap_or_else(|set_back| set_back.duration());
+        age >= DRAIN_TIMEOUT || self.unplaced_deadline.as_mut().is_some_and(|deadline| is_over(deadline, now))
+    }
+}
+
+/// The VIPs whose unknown segments are dropped instead of reset, each with the end of that.
+#[derive(Debug, Default)]
+pub(super) struct GracePeriods(BTreeMap<IpAddr, Instant>);
+
+impl GracePeriods {
+    pub(super) fn begin(&mut self, vip: IpAddr, now: Instant) {
+        self.0.insert(vip, now + GRACE_PERIOD);
+    }
+
+    /// Records that the last holder has reported, so that only earlier ones may be missing. Returns whether the period
+    /// has become shorter.
+    pub(super) fn shorten(&mut self, vip: IpAddr, now: Instant) -> bool {
+        let Some(deadline) = self.0.get_mut(&vip).filter(|deadline| **deadline > now + REPORT_TIMEOUT) else {
+            return false;
+        };
+        *deadline = now + REPORT_TIMEOUT;
+        true
+    }
+
+    /// Ends the periods that are over, and those of VIPs that have left.
+    pub(super) fn expire(&mut self, is_here: impl Fn(&IpAddr) -> bool, now: Instant) {
+        self.0.retain(|vip, deadline| is_here(vip) && !is_over(deadline, now));
+    }
+
+    pub(super) fn vips(&self) -> impl Iterator<Item = &IpAddr> {
+        self.0.keys()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.0.values().min().copied()
+    }
+}
+
+/// Whether a deadline has passed. One that passed while the agent did not run is put off.
+fn is_over(deadline: &mut Instant, now: Instant) -> bool {
+    if now > *deadline + MAX_LATENESS {
+        *deadline = now + REPORT_TIMEOUT;
+    }
+    now >= *deadline
+}

@@ -1,0 +1,102 @@
+//! Connects the handover of connections to the owner: to its passes, to conflict detection and to conntrack.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use litek8s_crds::VipPlacement;
+use litek8s_plan::{Facts, Flow, Observed, Op, Plan};
+use tokio::time::Instant;
+
+use super::Owner;
+use crate::change::Change;
+use crate::vip::handover::Notice;
+use crate::vip::vips;
+
+impl Owner {
+    /// Remembers the other nodes whose VipAddresses a change may remove. Call it before the index gets the change.
+    pub(super) fn record_former_holders(&mut self, change: &Change<Arc<VipPlacement>>) {
+        let removed = match change {
+            Change::Reset(_) => self.index.placements().all().collect(),
+            Change::Apply(one) if !one.is_withdrawn() => Vec::new(),
+            Change::Apply(one) | Change::Delete(one) => vec![one],
+        };
+        for one in removed.into_iter().filter(|one| one.spec.node != self.client.node_name()) {
+            let mac =
+                one.status.as_ref().and_then(|status| vips::read_mac(status.hardware_address.as_ref()?));
+            if let Some(address) = vips::address_of(one) {
+                self.memory.contests.moved_from(address, mac, Instant::now());
+            }
+        }
+    }
+
+    /// Ends the wait for a deleted VipAddress to be replaced here, if the change gives its address to another node of the
+    /// link. Returns whether it does.
+    pub(super) fn end_lingering(&mut self, change: &Change<Arc<VipPlacement>>) -> bool {
+        let Change::Apply(new) = change else { return false };
+        let mut lingering = self.memory.lingering.values_mut();
+        let Some((old, until)) = lingering.find(|(old, _)| old.spec.virtual_cidr == new.spec.virtual_cidr)
+        else {
+            return false;
+        };
+        let has_moved = old.spec.node != new.spec.node && vips::read(old).is_ok_and(|vip| !vip.is_routed());
+        if has_moved {
+            *until = Instant::now();
+        }
+        has_moved
+    }
+
+    /// Comes before the plan is compared with the kernel.
+    pub(super) async fn prepare_handover(&mut self, facts: &Facts, plan: &mut Plan, observed: &Observed) {
+        let exclusive = self.election.candidates().filter(|one| !one.is_anycast()).map(|one| {
+            let (address, is_elected) = (one.vip.address(), one.is_shared && !self.is_online());
+            (address, is_elected || self.memory.contests.has_moved(address))
+        });
+        let exclusive: BTreeMap<IpAddr, bool> = exclusive.collect();
+        self.handover.prepare(facts, plan, observed, &exclusive).await;
+    }
+
+    /// Whether an op would delete the connections of a VIP that drains. Only [`Self::forget`] spares them.
+    pub(super) fn ends_draining_connections(&self, op: &Op) -> bool {
+        matches!(op, Op::Forget(Flow::Address(vip)) if self.handover.drains().contains_key(vip))
+    }
+
+    /// Comes after the plan was applied and reported.
+    pub(super) async fn finish_handover(&mut self, facts: &Facts, plan: &Plan, observed: &Observed) {
+        let placed = (self.is_online() && !self.handover.drains().is_empty())
+            .then(|| self.index.placements().all().filter_map(|one| vips::address_of(one)).collect());
+        let expired = self.handover.finish(facts, plan, observed, placed);
+        if !expired.is_empty() {
+            tracing::info!(vips = ?expired, "ending the remaining connections of VIPs that have left");
+            // Without their routes, replies would leave by another interface.
+            self.forget(&expired.into_iter().map(|vip| Op::Forget(Flow::Address(vip))).collect::<Vec<_>>());
+            self.forget_all().await;
+        }
+        self.handover.sync(facts, observed).await;
+    }
+
+    /// Returns whether a pass is needed.
+    pub(super) fn receive_notice(&mut self, notice: &Notice) -> bool {
+        match *notice {
+            Notice::Released(release) => {
+                let address = release.place.1;
+                // While both nodes had the address, neighbours may have learned the other's.
+                let vip = self.election.candidates().find(|one| one.vip.address() == address);
+                let announces = !release.is_repeated
+                    && vip.is_some_and(|one| self.memory.announced.remove(&one.vip.name).is_some());
+                let ends_conflict = self.memory.contests.released(release.place, release.mac);
+                self.handover.released(address) || ends_conflict || announces
+            }
+            Notice::Drained(vip, released) => {
+                let has_ended = self.handover.drained(vip, released);
+                if has_ended {
+                    // Closed connections are left, and the open ones of this node's pods.
+                    self.memory.forgetting.spare(vip, true);
+                    self.memory.forgetting.add(std::iter::once(Flow::Address(vip)));
+                    self.forget(&[]);
+                }
+                has_ended
+            }
+        }
+    }
+}
