@@ -7,6 +7,7 @@
 mod options;
 
 mod layout;
+mod line;
 mod member;
 mod name;
 mod runtime;
@@ -66,6 +67,7 @@ pub use hollow::HollowNodes;
 pub use lab::{Lab, LabBuilder, LabOptions};
 pub use latency::Latency;
 pub use layout::{Home, Layout, Nat, Part};
+pub use line::{Direction, Shape};
 pub use litek8s_kernel::Netns;
 pub use logs::logs;
 pub use member::{Cable, Member, Segment};
@@ -81,7 +83,6 @@ pub use run::run;
 pub use running_pod::RunningPod;
 pub use runtime::Runtime;
 pub use samples::Samples;
-pub use shape::{Direction, Shape};
 pub use tasks::Tasks;
 pub use topology::{Interface, Route, Topology};
 pub use traffic::Traffic;

@@ -7,7 +7,6 @@
 //! member ── PORT ── bridge s-PORT ── TAP m-PORT ── dev shaper ── TAP n-PORT ── the segment's bridge
 //! ```
 
-mod queue;
 pub(crate) mod shaper;
 mod tap;
 
@@ -24,7 +23,7 @@ use litek8s_kernel::{Links, Netns};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-pub use self::queue::{Direction, Shape};
+use crate::line::{Direction, Shape};
 use crate::state::Directory;
 use crate::{Cable, ClusterName, Member, Running, Topology, down, faults, network};
 

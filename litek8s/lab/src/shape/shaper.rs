@@ -13,8 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep_until;
 
-use super::queue::{Direction, Queue, Shape};
 use super::tap::Tap;
+use crate::line::{Direction, Queue, Shape};
 
 const MAX_FRAME: usize = 1 << 16;
 

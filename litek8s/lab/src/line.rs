@@ -53,14 +53,14 @@ impl Shape {
 
 /// The frames that are under way.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     frames: VecDeque<(Instant, Vec<u8>)>,
     /// When the last frame will have passed the rate limit.
     busy_until: Option<Instant>,
 }
 
 impl Queue {
-    pub(super) fn push(&mut self, frame: &[u8], shape: Shape, now: Instant, random: u64) {
+    pub(crate) fn push(&mut self, frame: &[u8], shape: Shape, now: Instant, random: u64) {
         let start = self.busy_until.map_or(now, |busy| busy.max(now));
         let full = start - now > MAX_BACKLOG || self.frames.len() >= MAX_FRAMES;
         if full || random % 100 < u64::from(shape.loss_percent) {
@@ -72,11 +72,11 @@ impl Queue {
         self.frames.push_back((sent + shape.delay, frame.to_vec()));
     }
 
-    pub(super) fn next_due(&self) -> Option<Instant> {
+    pub(crate) fn next_due(&self) -> Option<Instant> {
         self.frames.front().map(|(due, _)| *due)
     }
 
-    pub(super) fn pop(&mut self, now: Instant) -> Option<Vec<u8>> {
+    pub(crate) fn pop(&mut self, now: Instant) -> Option<Vec<u8>> {
         self.next_due().filter(|due| *due <= now)?;
         self.frames.pop_front().map(|(_, frame)| frame)
     }
