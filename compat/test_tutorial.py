@@ -131,6 +131,7 @@ def test(cluster, is_long):
     run_readme(cluster, VALUES)
     vips = readme.serve_from_each_machine(cluster)
     reader.follow(requests)
+    readme.unreachable_vip_is_not_ready(cluster)
     readme.closed_ports_are_reported(cluster)
 
     def await_served() -> None:

@@ -91,6 +91,25 @@ def await_served(cluster: DevCluster, vips: dict[str, str]) -> None:
         await_answer(cluster.find_pod(pod)[1], OFFICE, "vpn")
 
 
+def unreachable_vip_is_not_ready(cluster: DevCluster) -> None:
+    """No machine is on this network."""
+    network = {"interface": "eth0", "networkCIDR": "192.168.2.0/24", "gatewayIP": "192.168.2.1"}
+    service = {"selector": {"app": "on-home-a"}, "ports": [{"port": 80}], "externalIPs": ["192.168.2.50"]}
+    cluster.create(
+        manifest("netwrangler.dev/v1/VipNetwork", "typo", network),
+        manifest("v1/Service", "typo", service, labels={"netwrangler.dev/ingress": "enabled"}),
+    )
+
+    def check() -> None:
+        conditions = cluster.kubectl_get("vipaddress/typo-1")["status"]["conditions"]
+        found = {one["type"]: (one["status"], one["reason"]) for one in conditions}
+        expect(found["Ready"] == ("False", "WrongNetwork"), conditions)
+
+    eventually("the VIP not to be ready", check, interval=1)
+    cluster.kubectl("wait", "service/typo", "--for=condition=netwrangler.dev/VipsReady=False", "--timeout=4m")
+    cluster.kubectl("delete", "service/typo", "vipnetwork/typo")
+
+
 def closed_ports_are_reported(cluster: DevCluster) -> None:
     internet, warning = cluster.network("outside"), "Service default/traefik: LoadBalancerPortsClosed"
     patch = ["patch", "vipconfig/default", "--type=merge", "--patch"]
