@@ -41,7 +41,7 @@ use remote::Remote;
 const MAX_SHORT_CALL: usize = 64 << 10;
 /// How many streams this member forwards or passes to its own ports at a time.
 const MAX_TUNNELS: usize = 1024;
-/// How long a member may take to list its links.
+/// How long a member may take to list its links, on a fast path.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where this member keeps its files and listens.
@@ -115,6 +115,15 @@ impl Peers {
     pub fn follow(self: &Arc<Self>, replica: &Replica) {
         let members = replica.members().into_iter().chain(replica.moved());
         self.set_members(&members.map(|member| (member.id, member)).collect());
+        for (id, remote) in lock(&self.remotes).iter() {
+            *lock(&remote.round_trip_timeout) = replica.round_trip_timeout(*id);
+        }
+    }
+
+    /// The time limit for so many round trips to a member, and at least `floor`.
+    fn timeout(&self, member: u64, round_trips: u32, floor: Duration) -> Duration {
+        let one = lock(&self.remotes).get(&member).map(|remote| *lock(&remote.round_trip_timeout));
+        floor.max(one.unwrap_or_default() * round_trips)
     }
 
     fn set_members(self: &Arc<Self>, members: &BTreeMap<u64, Peer>) {
@@ -179,10 +188,10 @@ impl Peers {
     /// The [`paths`](Self::paths) of another member; `None` if it runs a version that only dials directly.
     ///
     /// # Errors
-    /// When there is no link to it, or it does not answer within a second.
+    /// When there is no link to it, or it does not answer in time.
     pub async fn paths_of(&self, member: u64) -> io::Result<Option<BTreeMap<u64, Path>>> {
         let answer = self.current(member)?.link.call(message::encode(&Call::Paths));
-        Ok(message::decode(&within(REPORT_TIMEOUT, answer).await?))
+        Ok(message::decode(&within(self.timeout(member, 1, REPORT_TIMEOUT), answer).await?))
     }
 
     /// Whether this member can dial another outside the mesh; `None` without a link to it.

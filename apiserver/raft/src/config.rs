@@ -45,7 +45,8 @@ pub enum Flushing {
     Task,
 }
 
-/// The timers of Raft. The only voter of a cluster elects itself at once, whatever their values.
+/// The timers of Raft on fast paths; timeouts grow with the measured round trips. The only voter of a cluster elects
+/// itself at once, whatever their values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timers {
     /// The interval of the leader's heartbeats.
@@ -68,7 +69,7 @@ impl Default for Timers {
     ///
     /// A slow disk does not depose a leader, because heartbeats do not wait for the disk. A vote, however, has to be
     /// durable before `election_min` has passed, and it waits behind the write in progress. If a majority of the disks
-    /// need half of `election_min` for one sync, no leader is elected.
+    /// need half of `election_min` for one sync, elections may fail.
     fn default() -> Self {
         Self::with_heartbeat(Duration::from_millis(100))
     }

@@ -139,10 +139,15 @@ impl Followers {
         self.members.iter().filter(|(_, follower)| follower.nearly_full).map(|(id, _)| *id).collect()
     }
 
-    /// The followers that have space, and were heard within `silence`.
-    pub(crate) fn with_space(&self, silence: Duration, now: Instant) -> BTreeSet<u64> {
-        let takes = |follower: &Follower| !follower.nearly_full && now - follower.heard <= silence;
-        self.members.iter().filter(|(_, follower)| takes(follower)).map(|(id, _)| *id).collect()
+    /// The followers that were heard within the `limit` of each.
+    pub(crate) fn heard_within(&self, limit: impl Fn(u64) -> Duration, now: Instant) -> BTreeSet<u64> {
+        let heard = self.members.iter().filter(|(id, follower)| now - follower.heard <= limit(**id));
+        heard.map(|(id, _)| *id).collect()
+    }
+
+    /// The followers that have space, and were heard within the `limit` of each.
+    pub(crate) fn with_space(&self, limit: impl Fn(u64) -> Duration, now: Instant) -> BTreeSet<u64> {
+        &self.heard_within(limit, now) - &self.nearly_full()
     }
 }
 

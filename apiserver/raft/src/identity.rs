@@ -13,6 +13,8 @@ const LENGTH: usize = 48;
 
 /// The ID of the server that creates a cluster; those that join get theirs from the leader.
 pub(crate) const FIRST: u64 = 1;
+/// A node id that no server has.
+pub(crate) const NOBODY: u64 = 0;
 
 fn is_of_another_version(bytes: &[u8]) -> bool {
     bytes.get(..12).is_some_and(|head| head[..8] == MAGIC[..] && head[8..] != VERSION.to_le_bytes())

@@ -15,7 +15,9 @@ mod machine;
 mod membership;
 mod message;
 mod network;
+mod paths;
 mod peer;
+mod prefixes;
 mod proposer;
 mod recover;
 mod replica;
@@ -27,6 +29,7 @@ mod space;
 mod status;
 mod storage;
 mod types;
+mod uptime;
 
 pub use config::{Clock, Config, Flushing, MonotonicClock, Timers};
 pub use error::{OpenError, ProposeError, ReadError};

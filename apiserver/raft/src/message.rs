@@ -6,7 +6,8 @@
 //! recovered without the sender then; `3` says that the sender is not a member.
 //!
 //! The answer to an append ends with a tag that says whether the disk is nearly full. Servers that do not know the tag
-//! neither send nor read it.
+//! neither send nor read it. The same holds for the number in the answer to a hello: the milliseconds in which the
+//! receiver reaches a quorum.
 
 use std::io;
 use std::time::{Duration, SystemTime};

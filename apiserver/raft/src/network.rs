@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use litek8s_store::DecodeError;
 use litek8s_store::codec::Reader;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -29,9 +31,12 @@ use crate::identity::Identity;
 use crate::message::{
     self, Envelope, Piece, Recovered, Request, SentAway, Superseded, read_appended, read_vote, read_voted,
 };
+use crate::paths::Paths;
 use crate::peer::{Peer, Transport, leads_home};
+use crate::prefixes::CommonPrefixes;
 use crate::snapshot::{SnapshotFile, notes};
 use crate::types::{RaftVote, Snapshot, SnapshotMeta, TypeConfig};
+use crate::uptime::Uptime;
 
 /// The size of the pieces in which a snapshot is sent, in bytes.
 const PIECE: usize = 1 << 20;
@@ -40,6 +45,8 @@ const APPEND_TIME: Duration = Duration::from_secs(10);
 /// The timeout for a piece of a snapshot. The last piece is answered only after the receiver has read the whole
 /// snapshot and installed it.
 const PIECE_TIME: Duration = Duration::from_secs(60);
+
+type AppendResult = Result<(AppendEntriesResponse<TypeConfig>, bool), RPCError<TypeConfig>>;
 
 /// Creates the links to the other servers. Clones share their state.
 #[derive(Clone)]
@@ -62,6 +69,14 @@ pub(crate) struct Network {
     pub(crate) sent_away: Arc<AtomicBool>,
     /// What the others have answered while this server leads.
     pub(crate) followers: Arc<Mutex<Followers>>,
+    pub(crate) prefixes: Arc<Mutex<CommonPrefixes>>,
+    /// The round trips to the others. No other lock is taken while this one is held.
+    pub(crate) paths: Arc<Mutex<Paths>>,
+    pub(crate) uptime: Arc<Uptime>,
+    /// The interval at which an unanswered heartbeat is sent again.
+    pub(crate) resend_interval: Duration,
+    /// The last term that is known to be over. openraft learns of that only when its disk has taken the next vote.
+    pub(crate) ended_term: Arc<watch::Sender<u64>>,
     /// openraft's state, once it runs.
     pub(crate) metrics: Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>,
 }
@@ -113,6 +128,9 @@ impl Network {
         let envelope = Envelope { cluster: self.identity.cluster, receiver: to.id, sender, address };
         let request: Bytes = request.encode(&envelope);
         let answer = message::body(call(&**transport, request).await?);
+        if answer.is_ok() {
+            self.paths().record_answer(to.id, self.uptime.now());
+        }
         answer.inspect_err(|error| {
             if let Some(told) = error.get_ref().and_then(|error| error.downcast_ref::<Recovered>()) {
                 self.superseded.send_replace(Some(told.at));
@@ -125,6 +143,34 @@ impl Network {
 
     pub(crate) fn followers(&self) -> MutexGuard<'_, Followers> {
         self.followers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn paths(&self) -> MutexGuard<'_, Paths> {
+        self.paths.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn prefixes(&self) -> MutexGuard<'_, CommonPrefixes> {
+        self.prefixes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this server has applied no entry of `term` yet, and so has begun no read as its leader.
+    fn is_taking_over(&self, term: u64) -> bool {
+        let Some(metrics) = self.metrics.get() else { return false };
+        metrics.borrow_watched().last_applied.is_none_or(|id| id.leader_id.term < term)
+    }
+
+    /// Records that this server does not lead in `term` or an earlier one.
+    pub(crate) fn end_term(&self, term: u64) {
+        self.ended_term.send_if_modified(|ended| std::mem::replace(ended, term.max(*ended)) < term);
+    }
+
+    /// Whether the leader of `term` still has a reason to send heartbeats.
+    fn is_current(&self, term: u64) -> bool {
+        let runs = self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            metrics.running_state.is_ok() && metrics.current_term <= term
+        });
+        runs && *self.ended_term.borrow() < term
     }
 
     /// The sets of voters: one, or two during a membership change.
@@ -203,6 +249,27 @@ impl Link {
         })?;
         read(&mut from).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
+
+    /// Returns the response, and whether the follower's disk is nearly full.
+    async fn append(&self, rpc: AppendEntriesRequest<TypeConfig>, timeout: Duration) -> AppendResult {
+        let read = |from: &mut Reader| Ok((read_appended(from)?, from.tag().is_ok_and(|tag| tag == 1)));
+        self.ask(Request::Append(rpc), timeout, read).await
+    }
+
+    /// Repeats a heartbeat until any copy is answered. openraft sends the next one only then, and a follower has to hear
+    /// its leader more often than once in a long round trip.
+    async fn heartbeat(&self, rpc: AppendEntriesRequest<TypeConfig>, timeout: Duration) -> AppendResult {
+        let mut copies = FuturesUnordered::new();
+        loop {
+            if copies.is_empty() || self.network.is_current(rpc.vote.leader_id().term) {
+                copies.push(self.append(rpc.clone(), timeout));
+            }
+            if let Ok(Some(result)) = tokio::time::timeout(self.network.resend_interval, copies.next()).await
+            {
+                return result;
+            }
+        }
+    }
 }
 
 impl RaftNetworkV2<TypeConfig> for Link {
@@ -210,16 +277,28 @@ impl RaftNetworkV2<TypeConfig> for Link {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // A heartbeat has to be answered in time to extend the lease; entries may wait for the receiver's disk.
-        let time = if rpc.entries.is_empty() { option.hard_ttl() } else { APPEND_TIME };
+        let trimmed = self.network.prefixes().trim(self.to.id, &mut rpc);
+        // Any answer also confirms the leadership for the reads before it. Later ones must come from the follower.
+        if trimmed && rpc.entries.is_empty() && self.network.is_taking_over(rpc.vote.leader_id().term) {
+            return Ok(AppendEntriesResponse::Success);
+        }
         let (previous, last) =
             (rpc.prev_log_id.map(|id| id.index), rpc.entries.last().map(|entry| entry.log_id.index));
         let sent = self.network.followers().send(self.to.id, rpc.vote.leader_id().term, Instant::now());
-        let read = |from: &mut Reader| Ok((read_appended(from)?, from.tag().is_ok_and(|tag| tag == 1)));
-        let (response, nearly_full) = self.ask(Request::Append(rpc), time, read).await?;
+        let (response, nearly_full) = match last {
+            None => self.heartbeat(rpc, option.hard_ttl()).await?,
+            Some(_) => self.append(rpc, APPEND_TIME).await?,
+        };
+        if response.is_conflict() {
+            self.network.prefixes().forget(self.to.id);
+            if trimmed {
+                let error = io::Error::other("its log has changed since the election");
+                return Err(RPCError::Network(NetworkError::new(&error)));
+            }
+        }
         let answer = match &response {
             AppendEntriesResponse::Success => Answer::Stored(last),
             AppendEntriesResponse::PartialSuccess(_) => Answer::Stored(None),
@@ -240,7 +319,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Request::Vote(rpc), option.hard_ttl(), read_voted).await
+        let voted = self.ask(Request::Vote(rpc.clone()), option.hard_ttl(), read_voted).await;
+        voted.inspect(|response| self.network.prefixes().record(self.to.id, &rpc, response))
     }
 
     async fn pre_vote(
@@ -248,7 +328,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Request::PreVote(rpc), option.hard_ttl(), read_voted).await
+        let voted = self.ask(Request::PreVote(rpc.clone()), option.hard_ttl(), read_voted).await;
+        voted.inspect(|response| self.network.prefixes().record(self.to.id, &rpc, response))
     }
 
     async fn full_snapshot(

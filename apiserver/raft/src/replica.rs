@@ -2,10 +2,12 @@
 //! stops replicas, reports their status and finds the leader; its submodules each extend [`Replica`] by one task.
 
 mod batching;
-mod heartbeats;
+mod elections;
+mod leading;
 mod members;
 mod moving;
 pub(crate) mod opening;
+mod probing;
 mod proposing;
 mod reading;
 mod receiving;
@@ -30,7 +32,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::config::{Clock, Config, Flushing};
+use crate::config::{Clock, Config, Flushing, Timers};
 use crate::disk::Disk;
 use crate::error::{DISK_FULL, OpenError, ProposeError};
 use crate::followers::Followers;
@@ -39,6 +41,7 @@ use crate::log::{Log, last_written};
 use crate::machine::{Machine, Published, blocking};
 use crate::message::{SentAway, Superseded};
 use crate::network::Network;
+use crate::paths::Paths;
 use crate::peer::Peer;
 use crate::proposer::Proposer;
 use crate::runtime::{Seeded, kept, spawn};
@@ -47,8 +50,9 @@ use crate::snapshot::{Arriving, Snapshots};
 use crate::status::{Leadership, Quorum, ReplicaStatus};
 use crate::storage::LogStorage;
 use crate::types::TypeConfig;
+use crate::uptime::Uptime;
 use batching::Batches;
-use heartbeats::beat;
+use elections::ElectionTimer;
 use opening::{failed, open_disk, open_files, raft_config, seed};
 use reading::Rounds;
 use space::{Admission, keep_space};
@@ -61,9 +65,6 @@ const RETRY: Duration = Duration::from_millis(10);
 
 /// The disk counts as stalled when one write takes longer than this. Clients are then better served by another server.
 const STALL: Duration = Duration::from_secs(2);
-
-/// After this many leases without contact a server counts as out of touch.
-const SILENCE: u32 = 4;
 
 /// The failure of a replica whose Raft task has ended without an error of its own.
 const ENDED: &str = "the Raft task has ended";
@@ -96,7 +97,7 @@ struct Inner {
     snapshot_bytes: u64,
     history: Limits,
     flushing: Flushing,
-    lease: Duration,
+    election_timer: Mutex<ElectionTimer>,
     clock: Arc<dyn Clock>,
     network: Network,
     snapshots: Arc<Snapshots>,
@@ -109,7 +110,7 @@ struct Inner {
     witness: bool,
     /// The former clusters that this one replaced by a recovery, with the time of each.
     succeeded: Mutex<BTreeMap<u128, SystemTime>>,
-    /// The task that sends heartbeats and watches the disk. At a witness it watches for a leader instead of the disk.
+    /// The task that runs the timers and watches the disk. At a witness it watches for a leader instead of the disk.
     watcher: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -142,6 +143,11 @@ impl Replica {
             fenced: Arc::default(),
             sent_away: Arc::default(),
             followers: Arc::new(Mutex::new(Followers::new(identity.node))),
+            paths: Arc::new(Mutex::new(Paths::new(identity.node, config.timers))),
+            uptime: Arc::new(Uptime::new(config.timers.heartbeat)),
+            resend_interval: config.timers.heartbeat * 2,
+            prefixes: Arc::default(),
+            ended_term: Arc::default(),
             metrics: Arc::default(),
         };
         let raft = Raft::new(identity.node, Arc::new(raft_config), network.clone(), storage.clone(), machine);
@@ -149,7 +155,8 @@ impl Replica {
         let raft = Seeded::scope(seed(&config), raft).await.map_err(failed)?;
         network.metrics.get_or_init(|| raft.metrics());
         let (sender, leadership) = watch::channel(Leadership::default());
-        let observer = spawn(observe(raft.metrics(), raft.server_metrics(), sender));
+        let observer =
+            spawn(observe(raft.metrics(), raft.server_metrics(), network.ended_term.subscribe(), sender));
         let replica = Self {
             inner: Arc::new(Inner {
                 raft,
@@ -165,7 +172,7 @@ impl Replica {
                 snapshot_bytes: config.snapshot_bytes,
                 history: config.history,
                 flushing: config.flushing,
-                lease: config.timers.election_max,
+                election_timer: Mutex::default(),
                 clock: config.clock.clone(),
                 network,
                 snapshots,
@@ -181,8 +188,7 @@ impl Replica {
         };
         replica.start(&config, &storage).await?;
         let (inner, lease) = (Arc::downgrade(&replica.inner), config.timers.election_max);
-        let (beating, witness) =
-            (beat(inner.clone(), replica.leadership(), config.timers.heartbeat), config.witness);
+        let (timing, witness) = (replica.run_timers(config.timers), config.witness);
         let leadership = replica.leadership();
         let giving_way = give_way(inner.clone(), written);
         let keeping = keep_space(inner.clone(), replica.leadership(), config.segment_size);
@@ -193,7 +199,7 @@ impl Replica {
                     false => watch_disk(inner, leadership, lease * 2).await,
                 }
             };
-            let working = async { tokio::join!(biased; beating, watching, keeping) };
+            let working = async { tokio::join!(biased; timing, watching, keeping) };
             tokio::select! {
                 biased;
                 _ = working => {}
@@ -202,6 +208,23 @@ impl Replica {
         });
         *replica.inner.watcher.lock().unwrap_or_else(PoisonError::into_inner) = Some(watcher);
         Ok(replica)
+    }
+
+    /// Runs until openraft stops, and does not keep the replica alive.
+    fn run_timers(&self, timers: Timers) -> impl Future<Output = ()> + use<> {
+        let (inner, mut leadership) = (Arc::downgrade(&self.inner), self.leadership());
+        let (uptime, witness) = (self.inner.network.uptime.clone(), self.inner.witness);
+        async move {
+            tokio::select! {
+                biased;
+                () = async { while leadership.changed().await.is_ok() {} } => {}
+                () = uptime.run() => {}
+                () = leading::lead(inner.clone(), timers.heartbeat) => {}
+                () = probing::probe_members(inner.clone(), timers.heartbeat) => {}
+                // Full servers come first; see `stand_in`.
+                () = elections::run_timer(inner.clone(), timers), if !witness => {}
+            }
+        }
     }
 
     async fn start(&self, config: &Config, storage: &LogStorage) -> Result<(), OpenError> {
@@ -269,13 +292,14 @@ impl Replica {
                         .get(id)
                         .copied()
                         .flatten()
-                        .is_some_and(|at| at.elapsed() <= self.inner.lease * SILENCE)
+                        .is_some_and(|at| at.elapsed() <= self.contact_timeout(*id))
             };
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             Quorum { answering: voters.iter().filter(|id| fresh(id)).count(), voters: voters.len() }
         });
         let heard = Duration::from_millis(self.inner.heard.load(Ordering::Relaxed));
-        let follows = !heard.is_zero() && now.saturating_sub(heard) <= self.inner.lease * SILENCE;
+        let limit = self.contact_timeout(metrics.vote.leader_id.voted_for);
+        let follows = !heard.is_zero() && now.saturating_sub(heard) <= limit;
         ReplicaStatus {
             in_touch: !superseded && quorum.map_or(follows, Quorum::holds),
             caught_up: self.inner.rounds.caught_up.load(Ordering::Relaxed),
@@ -298,6 +322,10 @@ impl Replica {
             superseded,
             sent_away: self.inner.network.sent_away.load(Ordering::Relaxed),
         }
+    }
+
+    fn contact_timeout(&self, member: u64) -> Duration {
+        self.inner.network.paths().contact_timeout(member)
     }
 
     /// Waits until this replica can never write again, and returns why. Only a new process can continue.
@@ -426,7 +454,12 @@ impl Replica {
         if let Some(error) = self.inner.log.blocked() {
             return format!("this server waits until it can write its log: {error}");
         }
-        let lost = status.quorum.filter(|quorum| !quorum.holds());
+        let network = &self.inner.network;
+        let reachable =
+            status.voters.iter().filter(|id| network.paths().is_reachable(**id, network.uptime.now()));
+        let probed = Quorum { answering: reachable.count(), voters: status.voters.len() };
+        let lost =
+            Some(status.quorum.unwrap_or(probed)).filter(|quorum| quorum.voters > 0 && !quorum.holds());
         let lost = lost.map(|quorum| format!("no quorum: {} of {} answer", quorum.answering, quorum.voters));
         let out = status.sent_away.then(|| SentAway.to_string());
         status.failure.or(out).or(lost).unwrap_or_else(|| {
@@ -453,9 +486,11 @@ impl Replica {
 async fn observe(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     mut server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    mut ended_term: watch::Receiver<u64>,
     leadership: watch::Sender<Leadership>,
 ) {
     loop {
+        let ended = *ended_term.borrow_and_update();
         let now = {
             let seen = metrics.borrow_watched();
             let applied = seen.last_applied.map(|id| id.leader_id.term);
@@ -463,6 +498,7 @@ async fn observe(
                 term: seen.current_term,
                 leader: seen.running_state.is_ok()
                     && seen.state == ServerState::Leader
+                    && seen.current_term > ended
                     && applied == Some(seen.current_term),
             }
         };
@@ -475,9 +511,14 @@ async fn observe(
         let leads = |seen: &RaftServerMetrics<TypeConfig>| {
             seen.state == ServerState::Leader && seen.vote.leader_id.term == now.term
         };
-        while now.leader && leads(&server.borrow_watched()) && server.changed().await.is_ok() {}
-        if metrics.changed().await.is_err() {
-            break;
+        let changed = async {
+            while now.leader && leads(&server.borrow_watched()) && server.changed().await.is_ok() {}
+            metrics.changed().await.is_ok()
+        };
+        tokio::select! {
+            biased;
+            Ok(()) = ended_term.changed() => {}
+            runs = changed => if !runs { break },
         }
     }
     leadership.send_modify(|present| present.leader = false);

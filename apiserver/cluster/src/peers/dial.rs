@@ -9,6 +9,7 @@ use litek8s_daemon::socket::tune_peer;
 use tokio::io::BufStream;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::link::{Stream, within};
 use super::message::{self, Call, Identity, Opening};
@@ -17,10 +18,13 @@ use super::{Peers, lock};
 use crate::tls::{HOST, is_server};
 use crate::wire;
 
-/// The time limit for TCP, TLS and the greeting: three round trips.
+/// The time limit for TCP's handshake, and the least for TLS and the greeting.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time limit for a connection that takes up to three of these.
-const INDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// The time limit for a member to dial back, on a fast path.
+const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(6);
+/// The time limit for a greeting through a relay: up to eight round trips, most on a path that only the relay measures.
+/// It closes the connection sooner if the member is down.
+const RELAYED_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An authenticated connection that is not used for anything yet.
 pub(super) struct Greeted {
@@ -45,12 +49,11 @@ impl Peers {
         if address == self.local.advertised {
             return Err(io::Error::other("the server that dials has the same address"));
         }
-        within(DIAL_TIMEOUT, async {
-            let stream = TcpStream::connect(address).await?;
-            tune_peer(&stream)?;
-            self.greet(Box::new(stream)).await
-        })
-        .await
+        let begun = Instant::now();
+        let stream = within(DIAL_TIMEOUT, TcpStream::connect(address)).await?;
+        tune_peer(&stream)?;
+        // That was one round trip. Two follow, and get twice the time.
+        within(DIAL_TIMEOUT.max(begun.elapsed() * 4), self.greet(Box::new(stream))).await
     }
 
     pub(super) async fn dial(&self, member: u64, address: &str) -> io::Result<Greeted> {
@@ -59,8 +62,8 @@ impl Peers {
 
     /// Connects through `relay`, which sees only the TLS records of the two ends.
     pub(super) async fn dial_via(&self, member: u64, relay: u64) -> io::Result<Greeted> {
-        within(INDIRECT_TIMEOUT, async {
-            let mut stream = self.open_adjacent(relay).await?;
+        let mut stream = self.open_adjacent(relay).await?;
+        within(RELAYED_TIMEOUT, async {
             message::send(&mut stream, &Opening::Forward(member)).await?;
             self.greet(stream).await?.verify(member)
         })
@@ -89,7 +92,7 @@ impl Peers {
         lock(&self.callbacks).insert(request, sender);
         let answer =
             current.link.call(message::encode(&Call::DialBack { to: self.identity.member, request }));
-        within(INDIRECT_TIMEOUT, async {
+        within(self.timeout(member, 4, DIAL_BACK_TIMEOUT), async {
             let answer: Result<(), String> =
                 message::decode(&answer.await?).ok_or(io::ErrorKind::InvalidData)?;
             answer.map_err(|why| io::Error::other(format!("it failed to dial back: {why}")))?;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use litek8s_raft::Peer;
 use tokio::sync::{Mutex, Notify, watch};
@@ -64,6 +65,8 @@ pub(super) struct Remote {
     pub(super) state: watch::Sender<State>,
     /// The connection for long calls, with the serial of the link whose path it took.
     pub(super) long: Mutex<Option<(u64, Link)>>,
+    /// How long one round trip may take, as the replica has measured it.
+    pub(super) round_trip_timeout: std::sync::Mutex<Duration>,
     /// Wakes the task that dials.
     pub(super) changed: Notify,
     /// Ends that task.
@@ -84,7 +87,14 @@ impl Drop for Registration {
 
 impl Remote {
     pub(super) fn new(id: u64, stop: CancellationToken) -> Self {
-        Self { id, state: watch::Sender::default(), long: Mutex::default(), changed: Notify::new(), stop }
+        Self {
+            id,
+            state: watch::Sender::default(),
+            long: Mutex::default(),
+            round_trip_timeout: std::sync::Mutex::default(),
+            changed: Notify::new(),
+            stop,
+        }
     }
 
     pub(super) fn wake(&self) {

@@ -106,6 +106,7 @@ async fn run_in_turn(
 ) {
     while let Some(first) = receiver.recv().await {
         // Operations that arrive during the simulated delay of the disk join the batch.
+        writer.mark_busy();
         tokio::time::sleep(disk.delay()).await;
         let mut operations = vec![first];
         operations.extend(std::iter::from_fn(|| receiver.try_recv().ok()).take(BATCH - 1));

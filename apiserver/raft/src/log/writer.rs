@@ -99,10 +99,15 @@ impl Writer {
         writer
     }
 
+    /// Starts the time of a batch, unless it runs already.
+    pub(crate) fn mark_busy(&self) {
+        self.shared.set_busy(true);
+    }
+
     /// Performs the operations in order, after those that were held up, and reports the result of each.
     pub(crate) fn process(&mut self, requests: Vec<Request>) -> Progress {
         self.queue.extend(requests);
-        self.shared.set_busy(true);
+        self.mark_busy();
         let mut result = self.shared.check().and_then(|()| self.work());
         while result.as_ref().is_err_and(is_full) && self.shared.reserve.release(self.shared.disk.as_ref()) {
             self.shared.changed.notify_one();

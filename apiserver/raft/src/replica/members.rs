@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, timeout};
 
 use super::Replica;
@@ -100,23 +100,7 @@ impl Replica {
     /// # Errors
     /// When no other voter answers, or it did not take over in time.
     pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
-        let own = self.inner.identity.node;
-        let metrics = self.inner.raft.metrics().borrow_watched().clone();
-        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let witness = |id: &u64| self.members().iter().any(|member| member.id == *id && member.witness);
-        let replication = metrics.replication.unwrap_or_default();
-        let heard = metrics.heartbeat.unwrap_or_default();
-        let answers = |id: &u64| {
-            let at = heard.get(id).copied().flatten();
-            at.is_some_and(|at| at.elapsed() <= self.inner.lease)
-        };
-        let nearly_full = self.inner.network.followers().nearly_full();
-        let successor = replication
-            .iter()
-            .filter(|(id, _)| **id != own && voters.contains(id) && answers(id) && !witness(id))
-            .max_by_key(|(id, matched)| (!nearly_full.contains(id), matched.map(|id| id.index)))
-            .map(|(id, _)| *id);
-        let Some(successor) = successor else {
+        let Some(successor) = self.successor(|_| true) else {
             return Err(ProposeError::NotApplied("there is no other server that answers".to_owned()));
         };
         let failed = |error: String| ProposeError::NotApplied(error);
@@ -127,6 +111,22 @@ impl Replica {
         over.map_err(|_| failed(format!("server {successor} did not take over in time")))?
             .map(drop)
             .map_err(|error| failed(error.to_string()))
+    }
+
+    /// The best of the `eligible` servers to lead after this one.
+    pub(super) fn successor(&self, eligible: impl Fn(u64) -> bool) -> Option<u64> {
+        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        let witness = |id: &u64| self.members().iter().any(|member| member.id == *id && member.witness);
+        let (answering, acknowledged) = (self.leased_followers(), metrics.heartbeat?);
+        let answers = |id: &u64| answering.contains(id) && acknowledged.get(id).is_some_and(Option::is_some);
+        let nearly_full = self.inner.network.followers().nearly_full();
+        metrics
+            .replication?
+            .into_iter()
+            .filter(|(id, _)| eligible(*id) && voters.contains(id) && answers(id) && !witness(id))
+            .max_by_key(|(id, matched)| (!nearly_full.contains(id), matched.map(|id| id.index)))
+            .map(|(id, _)| id)
     }
 }
 

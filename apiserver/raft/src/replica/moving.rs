@@ -6,8 +6,8 @@ use super::Replica;
 use crate::message::Request;
 use crate::peer::Peer;
 
-/// How long a server may take to confirm its identity.
-const HELLO: Duration = Duration::from_secs(2);
+/// How long a server may take to confirm its identity, on a new connection: four round trips.
+const HELLO: Duration = Duration::from_secs(6);
 
 impl Replica {
     /// The members whose current address differs from that in the membership, with the current one.

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use openraft::SnapshotPolicy;
 
-use super::heartbeats::answer_time;
 use crate::config::Config;
 use crate::disk::{Disk, RealDisk};
 use crate::error::OpenError;
 use crate::identity::{self, FIRST, Identity};
 use crate::log::{Log, LogError, LogOptions, Position, check_present};
+use crate::paths::MAX_ROUND_TRIP;
 use crate::peer::Start;
 use crate::snapshot::{Snapshots, State};
 
@@ -121,19 +121,25 @@ pub(super) fn seed(config: &Config) -> u64 {
 
 pub(super) fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    if config.timers.election_min >= config.timers.election_max {
+        return Err(failed("the shortest election timeout must be below the longest"));
+    }
+    let timeout = MAX_ROUND_TRIP.max(config.timers.election_max);
     openraft::Config {
         cluster_name: "litek8s".to_owned(),
-        heartbeat_interval: millis(answer_time(&config.timers)),
-        election_timeout_min: millis(config.timers.election_min),
-        election_timeout_max: millis(config.timers.election_max),
+        // `leading` and `elections` have the timers. To openraft these three are upper bounds: for the answer to a
+        // heartbeat, for that to a vote, and for the lease.
+        heartbeat_interval: millis(timeout),
+        election_timeout_min: millis(timeout * 3 / 2),
+        election_timeout_max: millis(timeout * 2),
+        enable_heartbeat: false,
+        enable_elect: false,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         max_in_snapshot_log_to_keep: config.keep_entries,
         purge_batch_size: 256,
         // The capacity of openraft's statistics on log stages, which are not used.
         log_stage_capacity: Some(1),
         enable_pre_vote: Some(true),
-        // A witness does not stand for election by itself, so that full servers come first; see `stand_in`.
-        enable_elect: !config.witness,
         // Every start begins a new term, so that writes bound to an earlier term are fenced.
         enable_leader_restore: Some(false),
         // A follower that lost entries gets them again, once `followers` lets its answers through.

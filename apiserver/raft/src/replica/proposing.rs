@@ -1,7 +1,6 @@
 //! Proposals, which change the state: the leader appends them to its log, and other servers forward them to the leader.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use litek8s_store::{Command, Entry, Outcome, Rejection};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -13,9 +12,6 @@ use crate::error::{DISK_FULL, ProposeError};
 use crate::message::{Forwarded, Request, SentAway, read_forwarded};
 use crate::peer::Peer;
 use crate::types::Proposal;
-
-/// How long the leader may take for a forwarded proposal before the leader is sought again.
-const FORWARD: Duration = Duration::from_secs(5);
 
 impl Replica {
     /// Proposes a command. When this returns an outcome, the change is durable in the cluster and visible in this
@@ -111,6 +107,9 @@ impl Replica {
         if !essential && let Err(why) = self.admit(&proposal.0.command) {
             return Ok(Forwarded::Refused(why));
         }
+        if !self.holds_lease() {
+            return Ok(Forwarded::NotLeading);
+        }
         let write = self.inner.batches.write(&self.inner.raft, proposal.clone());
         match timeout_at(deadline, write).await {
             Ok(Ok(Ok(written))) => match written.response.0 {
@@ -134,14 +133,14 @@ impl Replica {
         self.inner.log.unwritten() > self.inner.snapshot_bytes
     }
 
-    /// Forwards a proposal to the leader.
+    /// Forwards a proposal, and waits for as long as that server leads. A repetition would be answered no sooner.
     async fn forward(&self, leader: &Peer, proposal: &Proposal, deadline: Instant) -> Forwarded {
         let request = Request::Propose(Entry::clone(&proposal.0));
         let left = deadline.saturating_duration_since(Instant::now());
         let asked = tokio::select! {
             // Polled in order, so that a simulation is deterministic.
             biased;
-            asked = self.inner.network.ask(leader, &request, left.min(FORWARD)) => asked,
+            asked = self.inner.network.ask(leader, &request, left) => asked,
             // The proposal can be repeated at the next leader.
             () = self.leads_no_more(leader) => Err(std::io::Error::other("another server leads")),
         };
@@ -159,7 +158,7 @@ impl Replica {
     }
 
     /// Waits until this server knows of another leader, or of none.
-    async fn leads_no_more(&self, leader: &Peer) {
+    pub(super) async fn leads_no_more(&self, leader: &Peer) {
         let mut metrics = self.inner.raft.metrics();
         while metrics.borrow_watched().current_leader == Some(leader.id) {
             if metrics.changed().await.is_err() {

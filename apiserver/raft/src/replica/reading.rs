@@ -3,7 +3,7 @@
 //!
 //! For each read the leader has to confirm its leadership with a round of heartbeats that starts after the read
 //! arrived. Reads that arrive during a round share the next one. Followers batch their requests to the leader in the
-//! same way.
+//! same way. On a slow path the rounds overlap.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +20,10 @@ use crate::error::ReadError;
 use crate::message::Request;
 use crate::runtime::spawn;
 
-/// How long a round may take. After that, the reads that wait for it start another one.
-const ROUND: Duration = Duration::from_secs(1);
+/// How long a round may take under one leader. After that, the reads that wait for it start another one.
+const ROUND: Duration = Duration::from_secs(10);
+/// How long the next round waits for the one in progress.
+const MAX_ROUND_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether a round is in progress, and the reads that wait for the next one.
 #[derive(Default)]
@@ -132,24 +134,34 @@ impl Replica {
             if waiting.is_empty() {
                 break;
             }
-            let index = timeout(ROUND, self.round()).await.ok().flatten();
-            for sender in waiting {
-                // The receiver may have been dropped.
-                let _ = sender.send(index);
+            let replica = self.clone();
+            let mut round = Box::pin(async move {
+                let index = timeout(ROUND, replica.round()).await.ok().flatten();
+                for sender in waiting {
+                    // The receiver may have been dropped.
+                    let _ = sender.send(index);
+                }
+            });
+            if timeout(MAX_ROUND_DELAY, &mut round).await.is_err() {
+                drop(spawn(round));
             }
         }
     }
 
     async fn round(&self) -> Option<u64> {
         match self.lead(Instant::now() + ROUND).await? {
-            Lead::Own(_) => {
+            Lead::Own(term) => {
                 let confirmed = self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-                confirmed.ok().map(|confirmed| confirmed.read_log_id().index())
+                confirmed
+                    .ok()
+                    .filter(|_| self.elected_term() == Some(term))
+                    .map(|confirmed| confirmed.read_log_id().index())
             }
-            Lead::Other(leader) => {
-                let asked = self.inner.network.ask(&leader, &Request::ReadIndex, ROUND).await;
-                asked.ok()?.number().ok()
-            }
+            Lead::Other(leader) => tokio::select! {
+                biased;
+                asked = self.inner.network.ask(&leader, &Request::ReadIndex, ROUND) => asked.ok()?.number().ok(),
+                () = self.leads_no_more(&leader) => None,
+            },
         }
     }
 }

@@ -48,6 +48,7 @@ impl Replica {
         Ok(match request {
             Request::Append(append) => {
                 self.check_not_forked(append.vote.leader_id().term).await?;
+                self.record_leader(&append.vote);
                 let answered = raft.append_entries(append).await.map_err(io::Error::other)?;
                 let now = u64::try_from(self.inner.clock.now().as_millis()).unwrap_or(u64::MAX);
                 self.inner.heard.store(now.max(1), Ordering::Relaxed);
@@ -58,11 +59,11 @@ impl Replica {
                 })
             }
             Request::Vote(vote) => {
-                let voted = raft.vote(vote).await.map_err(io::Error::other)?;
+                let voted = self.answer_vote(vote).await.map_err(io::Error::other)?;
                 message::answer(|to| write_voted(to, &voted))
             }
             Request::PreVote(vote) => {
-                let voted = raft.pre_vote(vote).await.map_err(io::Error::other)?;
+                let voted = self.answer_pre_vote(vote).await.map_err(io::Error::other)?;
                 message::answer(|to| write_voted(to, &voted))
             }
             Request::Piece(piece) => {
@@ -74,7 +75,7 @@ impl Replica {
                 handled.map_err(io::Error::other)?;
                 message::answer(|_| Ok(()))
             }
-            Request::Hello => message::answer(|_| Ok(())),
+            Request::Hello => message::answer(|to| self.offer().map_or(Ok(()), |millis| to.number(millis))),
             Request::Propose(entry) => {
                 let forwarded = match self.inner.witness {
                     // A witness has no store, so it could not return the outcome.
@@ -100,6 +101,9 @@ impl Replica {
         let leads = self.inner.leadership.borrow().leader;
         if leads && let Err(why) = self.admit(&entry.command) {
             return Forwarded::Refused(why);
+        }
+        if !self.holds_lease() {
+            return Forwarded::NotLeading;
         }
         let written = self.inner.raft.client_write(Proposal(Arc::new(entry))).await;
         self.bound_log().await;

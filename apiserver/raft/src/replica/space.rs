@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Inner, Replica, SILENCE};
+use super::{Inner, Replica};
 use crate::disk::is_full;
 use crate::error::NO_SPACE;
 use crate::log::durably;
@@ -116,7 +116,7 @@ impl Replica {
     /// Whether, as the leader sees it, a majority of the voters answers and has space.
     fn majority_has_space(&self) -> bool {
         let mut with_space =
-            self.inner.network.followers().with_space(self.inner.lease * SILENCE, Instant::now());
+            self.inner.network.followers().with_space(|id| self.contact_timeout(id), Instant::now());
         if !self.is_nearly_full() {
             with_space.insert(self.inner.identity.node);
         }

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Inner, Replica, SILENCE};
+use super::{Inner, Replica};
+
+/// For how many leases after its start a witness leaves the election to the servers.
+const START_LEASES: u32 = 4;
 
 /// Runs the witness's part in elections until its replica ends.
 pub(super) async fn stand_in(replica: Weak<Inner>, lease: Duration) {
-    let mut patient = Instant::now() + lease * SILENCE;
+    let mut patient = Instant::now() + lease * START_LEASES;
     loop {
         sleep(lease / 2).await;
         let Some(inner) = replica.upgrade() else { return };
@@ -20,21 +23,21 @@ pub(super) async fn stand_in(replica: Weak<Inner>, lease: Duration) {
             return;
         }
         let status = replica.status();
+        let round = replica.inner.network.paths().vote_timeout().max(lease);
         if status.leadership.leader {
             // This fails while no server has all entries, and is repeated in the next round.
             match replica.transfer_leadership().await {
                 Ok(()) => tracing::info!("a server has what this witness kept, and leads"),
                 Err(error) => tracing::debug!(%error, "no server can lead yet"),
             }
-            patient = Instant::now() + lease * 2;
+            patient = Instant::now() + round * 2;
         } else if status.in_touch {
             patient = Instant::now();
         } else if Instant::now() >= patient && status.voters.contains(&status.node) {
             // Full servers stand for election much sooner. So none of them can win.
             tracing::info!("nobody leads; the witness stands in");
-            patient = Instant::now() + lease * 2;
-            // This fails only when openraft has stopped, and then this task ends as well.
-            let _ = replica.inner.raft.trigger().elect(true).await;
+            patient = Instant::now() + round * 2;
+            replica.campaign().await;
         }
         replica.bound_log().await;
     }

@@ -124,7 +124,7 @@ impl Faults {
 
     async fn begin(&mut self) {
         let server = self.server();
-        match self.cluster.random.within(0..31) {
+        match self.cluster.random.within(0..35) {
             0..2 => self.switch_off(server),
             2..4 => self.switch_off(self.leader()),
             4 => {
@@ -146,6 +146,9 @@ impl Faults {
             22..24 => self.fill_disk(server),
             24 => self.exhaust_descriptors(server),
             25..29 => self.copy_disk(server).await,
+            29 => self.slow_line(server),
+            30 => self.slow_line(self.leader()),
+            31..33 => self.cut_inbound(self.leader()),
             _ => self.change_members(server).await,
         }
     }
@@ -213,6 +216,19 @@ impl Faults {
         self.cluster.history.fault(format!("nothing passes from server {from} to {to}"));
         self.cluster.network.cut(from, to);
         self.later(End::Heal);
+    }
+
+    fn slow_line(&mut self, server: u64) {
+        let delay = self.cluster.random.millis(20..2000);
+        self.cluster.history.fault(format!("what server {server} sends takes {delay:?} longer"));
+        self.cluster.network.delay(server, delay);
+        self.ends.push((self.soon(1000, 6000), End::Heal));
+    }
+
+    fn cut_inbound(&mut self, server: u64) {
+        self.cluster.history.fault(format!("nothing reaches server {server}"));
+        self.cluster.servers.keys().for_each(|other| self.cluster.network.cut(*other, server));
+        self.ends.push((self.soon(1000, 6000), End::Heal));
     }
 
     fn weather(&mut self) {

@@ -20,6 +20,7 @@ mod network;
 mod random;
 mod seeds;
 mod server;
+mod slow;
 
 use std::time::Duration;
 

@@ -41,6 +41,10 @@ struct State {
     running: BTreeMap<String, Running>,
     /// Directed links that are interrupted, as (from, to).
     cut: BTreeSet<(u64, u64)>,
+    /// The further delay of all that a server sends.
+    uplinks: BTreeMap<u64, Duration>,
+    /// The number of requests so far.
+    requests: u64,
 }
 
 /// What happens to a message.
@@ -55,7 +59,14 @@ enum Fate {
 impl Network {
     pub(crate) fn new(random: Random) -> Self {
         let (running, cut) = (BTreeMap::new(), BTreeSet::new());
-        Self(Arc::new(Mutex::new(State { random, weather: FAIR, running, cut })))
+        Self(Arc::new(Mutex::new(State {
+            random,
+            weather: FAIR,
+            running,
+            cut,
+            uplinks: BTreeMap::new(),
+            requests: 0,
+        })))
     }
 
     pub(crate) fn attach(&self, server: u64, running: Running) {
@@ -79,8 +90,19 @@ impl Network {
         self.0.lock().unwrap().cut.insert((from, to));
     }
 
+    /// Delays all that a server sends, as an upload on its line does.
+    pub(crate) fn delay(&self, from: u64, by: Duration) {
+        self.0.lock().unwrap().uplinks.insert(from, by);
+    }
+
+    pub(crate) fn requests(&self) -> u64 {
+        self.0.lock().unwrap().requests
+    }
+
     pub(crate) fn heal(&self) {
-        self.0.lock().unwrap().cut.clear();
+        let mut state = self.0.lock().unwrap();
+        state.cut.clear();
+        state.uplinks.clear();
     }
 
     fn fate(&self, from: u64, to: u64) -> (Duration, Fate) {
@@ -92,7 +114,7 @@ impl Network {
             (true, true) => Fate::Vanishes,
             (true, false) => Fate::Breaks,
         };
-        (delay, fate)
+        (delay + state.uplinks.get(&from).copied().unwrap_or_default(), fate)
     }
 
     async fn travel(&self, from: u64, to: u64, patience: Duration) -> io::Result<()> {
@@ -109,6 +131,7 @@ impl Network {
     }
 
     async fn carry(self, from: u64, to: Peer, request: Bytes, patience: Duration) -> io::Result<Bytes> {
+        self.0.lock().unwrap().requests += 1;
         self.travel(from, to.id, patience).await?;
         let found = self.0.lock().unwrap().running.get(&to.address).cloned();
         let found = found.ok_or(io::ErrorKind::ConnectionRefused)?;

@@ -48,7 +48,7 @@ pub(crate) struct Server {
     witness: bool,
     /// The wall clock's offset from the start of the simulation in milliseconds, including jumps.
     shows: Arc<AtomicI64>,
-    /// Fixed timers; without them, the server chooses random ones.
+    /// Fixed timers; without them, the server chooses random ones, and gives up requests sooner than a real one.
     timers: Option<Timers>,
     pub(crate) disk: MemoryDisk,
     running: Option<(Running, watch::Sender<bool>)>,
@@ -121,7 +121,7 @@ impl Server {
                 election_min: election,
                 election_max: election + Duration::from_millis(300),
             }),
-            patience: Duration::from_secs(3),
+            patience: Duration::from_secs(if self.timers.is_some() { 15 } else { 3 }),
             transport: Some(Arc::new(way)),
             address: address(self.number),
             start,
