@@ -21,7 +21,7 @@ use litek8s_daemon::servers::{self, SERVERS_PATH, ServerUrl, ServersFile, Told};
 
 pub use obtain::get_with_token;
 
-use crate::probes::LATEST;
+use crate::probes::{Latency, MAX_ROUND_TRIP};
 use crate::servers::{self as choice, Servers};
 use crate::transport;
 
@@ -29,8 +29,10 @@ const NODE_PATH: &str = "/v1-litek8s/node-certificate";
 /// The file with earlier CAs of the cluster. They are not trusted, but a token may name one.
 const PINS: &str = "earlier-ca.crt";
 
-/// The time limit for one server while joining; after that the request is repeated.
+/// The time limit for one round trip while joining; after that the request is repeated.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The same for a request with the handshakes of its connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The stored identity of a joined node.
 #[derive(Debug, Clone)]
@@ -116,7 +118,7 @@ impl Credentials {
     async fn answers(&self, server: &ServerUrl) -> bool {
         match self.prober(server) {
             Ok(client) => {
-                is_ready(&client, self.servers.latency.limit(choice::LOST)).await
+                is_ready(&client, self.servers.latency.limit(false, choice::LOST)).await
                     && !self.is_former(&client).await
             }
             Err(_) => false,
@@ -125,7 +127,8 @@ impl Credentials {
 
     /// Whether a server belongs to a former cluster that was replaced by recovery from the one in use.
     async fn is_former(&self, client: &Client) -> bool {
-        self.servers.has_former() && list(client).await.is_ok_and(|told| self.servers.is_former(&told))
+        self.servers.has_former()
+            && list(client, &self.servers.latency).await.is_ok_and(|told| self.servers.is_former(&told))
     }
 
     /// A client for probing a server.
@@ -134,7 +137,7 @@ impl Credentials {
     /// When this node has not joined yet.
     pub(crate) fn prober(&self, server: &ServerUrl) -> anyhow::Result<Client> {
         let mut config = self.stored(server)?;
-        config.connect_timeout = Some(LATEST);
+        config.connect_timeout = Some(MAX_ROUND_TRIP);
         transport::client(config)
     }
 
@@ -200,7 +203,7 @@ impl Credentials {
 fn joining_config(server: &ServerUrl) -> anyhow::Result<Config> {
     let mut config = Config::new(server.to_string().parse()?);
     config.connect_timeout = Some(PATIENCE);
-    config.read_timeout = Some(PATIENCE);
+    config.read_timeout = Some(REQUEST_TIMEOUT);
     Ok(config)
 }
 
@@ -218,9 +221,10 @@ struct InMesh {
 }
 
 /// The server's information about its cluster.
-pub(crate) async fn list(client: &Client) -> anyhow::Result<Told> {
+pub(crate) async fn list(client: &Client, latency: &Latency) -> anyhow::Result<Told> {
     let request = http::Request::get(SERVERS_PATH).body(Vec::new())?;
-    let answer = tokio::time::timeout(choice::PATIENCE, client.request_text(request)).await??;
+    let answer =
+        tokio::time::timeout(latency.limit(true, choice::PATIENCE), client.request_text(request)).await??;
     ensure!(answer.len() <= servers::LONGEST_ANSWER, "a list of {} bytes", answer.len());
     let mut told = servers::parse(answer.as_bytes())?;
     told.servers.extend(serde_json::from_str::<InMesh>(&answer)?.urls);

@@ -7,30 +7,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use litek8s_reconcile::rtt::RttEstimator;
 use tokio::time::Instant;
 
 use crate::servers::Doubt;
 
+/// How long one round trip is waited for at most.
+pub(crate) const MAX_ROUND_TRIP: Duration = Duration::from_secs(4);
+/// The round trips of a request on a new connection: TCP, TLS and HTTP.
+const FIRST_ROUND_TRIPS: u32 = 3;
 /// How long a probe is waited for at most.
-pub(crate) const LATEST: Duration = Duration::from_secs(4);
-/// How long a slow answer raises the time limits.
-const REMEMBERED: Duration = Duration::from_secs(15);
+pub(crate) const LATEST: Duration = MAX_ROUND_TRIP.saturating_mul(FIRST_ROUND_TRIPS);
 
-/// How long the recent answers of all servers took, and when they came; clones share them.
+/// How long the answers of the servers in use took; clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Latency(Arc<Mutex<Vec<(Duration, Instant)>>>);
+pub(crate) struct Latency(Arc<Mutex<RttEstimator>>);
 
 impl Latency {
-    fn recent(&self) -> MutexGuard<'_, Vec<(Duration, Instant)>> {
-        let mut answers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        answers.retain(|(_, at)| at.elapsed() < REMEMBERED);
-        answers
+    fn estimator(&self) -> MutexGuard<'_, RttEstimator> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time limit `usual`, or twice the time of the slowest recent answer if that is more.
-    pub(crate) fn limit(&self, usual: Duration) -> Duration {
-        let slowest = self.recent().iter().map(|(took, _)| *took).max().unwrap_or_default();
-        (2 * slowest).min(LATEST).max(usual)
+    /// The time limit for a request, at least `usual`. `connected` says that it needs no new connection.
+    pub(crate) fn limit(&self, connected: bool, usual: Duration) -> Duration {
+        let round_trips = if connected { 1 } else { FIRST_ROUND_TRIPS };
+        usual.max(self.estimator().timeout(Duration::ZERO, MAX_ROUND_TRIP) * round_trips)
     }
 }
 
@@ -64,12 +65,12 @@ impl Probes {
         probe: impl Future<Output = bool> + Send + 'static,
     ) -> Verdict {
         let begun = Instant::now();
-        let limit = self.latency.limit(self.doubt.patience(connected, begun.into_std()));
+        let limit = self.latency.limit(connected, self.doubt.patience(connected, begun.into_std()));
         let (latency, answered) = (self.latency.clone(), self.answered.clone());
         let task = tokio::spawn(async move {
             let ready = probe.await;
             if ready {
-                latency.recent().push((begun.elapsed(), Instant::now()));
+                latency.estimator().record(begun.elapsed());
                 answered.store(true, Ordering::Relaxed);
             }
             ready
@@ -129,15 +130,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn probes_return_to_one_connection_when_the_round_trip_grows_to_three_seconds() {
+        let (mut probes, mut connected, mut connections) = (Probes::new(Latency::default()), false, 0);
+        for millis in [[20; 50], [3000; 50]].concat() {
+            connections += u32::from(!connected);
+            let took = Duration::from_millis(millis) * if connected { 1 } else { FIRST_ROUND_TRIPS };
+            connected = probes.send(connected, answer(took, true)).await == Verdict::Ready;
+        }
+        assert!(connected && connections <= 8, "{connections}");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_dead_server_is_lost_later_only_after_slow_answers() {
         let mut probes = Probes::new(Latency::default());
         assert_eq!(time_to_lose(&mut probes).await, LOST);
         probes.send(true, answer(Duration::from_secs(3), true)).await;
         sleep(LATEST).await;
         assert_eq!(probes.send(true, answer(Duration::ZERO, true)).await, Verdict::Ready);
-        assert_eq!(time_to_lose(&mut probes).await, LATEST);
-        sleep(REMEMBERED).await;
-        assert_eq!(probes.send(true, answer(Duration::ZERO, true)).await, Verdict::Ready);
+        assert_eq!(time_to_lose(&mut probes).await, MAX_ROUND_TRIP);
+        for _ in 0..50 {
+            assert_eq!(probes.send(true, answer(Duration::ZERO, true)).await, Verdict::Ready);
+        }
         assert_eq!(time_to_lose(&mut probes).await, LOST);
     }
 }

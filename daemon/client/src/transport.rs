@@ -2,7 +2,7 @@
 //!
 //! | failure | noticed by | after |
 //! | --- | --- | --- |
-//! | the peer or the path is gone | TCP keepalive and `TCP_USER_TIMEOUT` | 4 s |
+//! | the peer or the path is gone | TCP keepalive and `TCP_USER_TIMEOUT` | 4 s; up to 15 s on a slow path |
 //! | the process behind an open socket hangs | HTTP/2 PING | 45 s |
 //! | one response stalls | the read timeout | 90 s |
 

@@ -12,7 +12,7 @@ use litek8s_daemon::pki;
 use litek8s_daemon::servers::{CA_PATH, ServerUrl};
 use serde::Deserialize;
 
-use super::{Credentials, NODE_PATH, PATIENCE, PINS, joining_config};
+use super::{Credentials, NODE_PATH, PINS, REQUEST_TIMEOUT, joining_config};
 use crate::transport;
 
 /// The key of a join that has begun. It is stored before a server binds the name to it.
@@ -200,13 +200,13 @@ pub async fn get_with_token(server: &ServerUrl, token: &JoinToken, path: &str) -
         let request = http::Request::get(path).body(Vec::new())?;
         anyhow::Ok(transport::client(config)?.request_text(request).await?)
     };
-    tokio::time::timeout(3 * PATIENCE, get).await.context("no answer in time")?.map_err(name_clock)
+    tokio::time::timeout(2 * REQUEST_TIMEOUT, get).await.context("no answer in time")?.map_err(name_clock)
 }
 
 /// The CAs that the server trusts, the signing one last.
 async fn trusted(client: &Client) -> anyhow::Result<String> {
     let request = http::Request::get(format!("{CA_PATH}?trusted=1")).body(Vec::new())?;
-    Ok(tokio::time::timeout(PATIENCE, client.request_text(request)).await??)
+    Ok(tokio::time::timeout(REQUEST_TIMEOUT, client.request_text(request)).await??)
 }
 
 /// Fetches the CA certificate over an unverified connection. Only the token decides whether it is accepted.

@@ -13,20 +13,25 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::Config;
 use kube::client::{Body, ConfigExt};
 use litek8s_daemon::{socket, streams};
+use litek8s_reconcile::rtt::RttEstimator;
 use rustls_pki_types::ServerName;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tower::ServiceExt;
 
 use super::proxy;
 
-/// The time limit for all of it, unless the configuration has a shorter one.
+/// The time limit for TCP's handshake, and again for that of TLS, unless the configuration has a shorter one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The idle time before the first keepalive probe, and the interval of further ones.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// `TCP_USER_TIMEOUT`: how long data or keepalive probes may stay unacknowledged. Three probes fit into it.
 const USER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The same at most, for a connection whose handshake showed a slow path.
+const MAX_USER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same for upgraded connections. They carry terminals, which cannot be resumed as a watch can.
 const UPGRADE_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The idle time before an HTTP/2 PING, and the time limit for its answer: those of client-go.
@@ -82,19 +87,30 @@ impl Dialer {
     }
 
     pub(super) async fn dial(&self, purpose: Purpose) -> anyhow::Result<Sender> {
-        let dialed = tokio::time::timeout(self.timeout, self.connect(purpose)).await;
-        dialed.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {:?}", self.timeout))).with_context(
-            || {
-                let (host, port) = (self.server.host().unwrap_or_default(), self.server.port());
-                let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-                let proxy = self.proxy.as_ref().map(|proxy| format!(" through the proxy {}", proxy.uri()));
-                format!("failed to connect to {host}{port}{}", proxy.unwrap_or_default())
-            },
-        )
+        self.connect(purpose).await.with_context(|| {
+            let (host, port) = (self.server.host().unwrap_or_default(), self.server.port());
+            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            let proxy = self.proxy.as_ref().map(|proxy| format!(" through the proxy {}", proxy.uri()));
+            format!("failed to connect to {host}{port}{}", proxy.unwrap_or_default())
+        })
     }
 
     async fn connect(&self, purpose: Purpose) -> anyhow::Result<Sender> {
-        let tcp = self.tcp(purpose).await?;
+        let (begun, mut path) = (Instant::now(), RttEstimator::default());
+        let tcp = self.limited(self.tcp(purpose)).await?;
+        path.record(begun.elapsed());
+        if purpose == Purpose::Requests {
+            SockRef::from(&tcp).set_tcp_user_timeout(Some(path.timeout(USER_TIMEOUT, MAX_USER_TIMEOUT)))?;
+        }
+        self.limited(self.handshake(tcp, purpose)).await
+    }
+
+    async fn limited<T>(&self, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        let ended = tokio::time::timeout(self.timeout, step).await;
+        ended.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {:?}", self.timeout)))
+    }
+
+    async fn handshake(&self, tcp: TcpStream, purpose: Purpose) -> anyhow::Result<Sender> {
         let Some((config, name)) = &self.tls else { return handshake_http1(Box::new(tcp)).await };
         let mut config = config.clone();
         config.alpn_protocols = match purpose {

@@ -16,6 +16,7 @@ use hyper::body::{Bytes, Frame, Incoming};
 use hyper::client::conn::TrySendError;
 use kube::client::Body as RequestBody;
 use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep};
 use tower::BoxError;
 
@@ -35,7 +36,7 @@ type Sent = BoxFuture<'static, Result<Response<Incoming>, TrySendError<Request<R
 pub(super) struct Pools(Arc<Inner>);
 
 struct Inner {
-    dialer: Dialer,
+    dialer: Arc<Dialer>,
     read_timeout: Duration,
     watches: Mutex<Pool>,
     requests: Mutex<Pool>,
@@ -44,6 +45,9 @@ struct Inner {
 #[derive(Default)]
 struct Pool {
     connections: Vec<Connection>,
+    /// The connection that is being opened. It outlives its request: on a slow path, a caller whose time limit suffices
+    /// for a request but not for the handshakes would otherwise never get one.
+    dialing: Option<JoinHandle<anyhow::Result<Sender>>>,
     /// The last failure to connect. It is the result of every request that was waiting for that connection.
     failure: Option<(Instant, String)>,
 }
@@ -56,7 +60,12 @@ struct Connection {
 
 impl Pools {
     pub(super) fn new(dialer: Dialer, read_timeout: Duration) -> Self {
-        Self(Arc::new(Inner { dialer, read_timeout, watches: Mutex::default(), requests: Mutex::default() }))
+        Self(Arc::new(Inner {
+            dialer: Arc::new(dialer),
+            read_timeout,
+            watches: Mutex::default(),
+            requests: Mutex::default(),
+        }))
     }
 }
 
@@ -109,6 +118,11 @@ impl Inner {
         let is_bulk = query.split('&').any(|pair| pair == "watch=true" || pair.starts_with("limit="));
         let queued = Instant::now();
         let mut pool = if is_bulk { &self.watches } else { &self.requests }.lock().await;
+        if let Some(finished) = pool.dialing.take_if(|dialing| dialing.is_finished())
+            && let Ok(Ok(sender)) = finished.await
+        {
+            pool.connections.push(Connection::new(sender));
+        }
         pool.prune();
         if let Some(connection) = pool.connections.iter_mut().find(|connection| connection.has_room()) {
             return connection.start(request);
@@ -116,7 +130,10 @@ impl Inner {
         if let Some((_, error)) = pool.failure.as_ref().filter(|(failed, _)| *failed > queued) {
             anyhow::bail!("{error}");
         }
-        let dialed = self.dialer.dial(Purpose::Requests).await;
+        let dialer = self.dialer.clone();
+        let dial = || tokio::spawn(async move { dialer.dial(Purpose::Requests).await });
+        let dialed = pool.dialing.get_or_insert_with(dial).await.unwrap_or_else(|error| Err(error.into()));
+        pool.dialing = None;
         pool.failure = dialed.as_ref().err().map(|error| (Instant::now(), format!("{error:#}")));
         let mut connection = Connection::new(dialed?);
         let started = connection.start(request);
