@@ -61,7 +61,7 @@ ARROWS = {
     "plan": {"nft", "crds", "reconcile"},
     "kernel": {"plan", "nft"},
     "crds": set(),
-    "lb": {"daemon"},
+    "lb": {"daemon", "reconcile"},
     "daemon": {"reconcile"},
     "lab": {"kubeconfig", "kernel", "crds", "daemon"},
     "checker": set(),

@@ -9,6 +9,7 @@ mod choose;
 mod metrics;
 mod options;
 mod pass;
+mod path;
 mod probe;
 mod run;
 mod trust;

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::LbMetrics;
+use crate::path::MAX_TIMEOUT;
 use crate::watch::{Backend, Order};
 
 /// The most connections at a time, if the limit of open files allows.
@@ -28,7 +29,7 @@ const CONNECTIONS: usize = 8192;
 const FIRST_BYTE: Duration = Duration::from_secs(10);
 /// How long a client may keep its half of a connection open after the server has closed the other.
 const HALF_CLOSED: Duration = Duration::from_secs(2);
-/// How long a server may take to accept a connection.
+/// How long a server may take to accept a connection, on a fast path and if another is left to try.
 const CONNECT: Duration = Duration::from_secs(1);
 /// How long sent bytes may stay unacknowledged, and a silent peer may leave keepalive probes unanswered, before the
 /// kernel closes a connection.
@@ -117,8 +118,9 @@ impl Passing {
     /// Connects to the first server that accepts a connection.
     async fn connect(&self) -> Option<(TcpStream, Backend)> {
         let order = self.order.borrow().clone();
-        for backend in order.iter() {
-            if let Ok(Ok(stream)) = tokio::time::timeout(CONNECT, dial(&backend.server)).await {
+        for (tried, backend) in (1..).zip(order.iter()) {
+            let limit = if tried == order.len() { MAX_TIMEOUT } else { backend.path.timeout().max(CONNECT) };
+            if let Ok(Ok(stream)) = tokio::time::timeout(limit, dial(&backend.server)).await {
                 return Some((stream, backend.clone()));
             }
             // If the channel is full, other connections have reported failures already, or the next check finds this

@@ -1,7 +1,6 @@
 //! Checks one server: connects, requests `/readyz`, and reads the list of servers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
@@ -15,10 +14,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::choose::Health;
+use crate::path::Path;
 use crate::trust::{Believer, Trust};
-
-/// The time limit of a whole check, which is less than the pause between two checks.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(900);
 
 /// The beginning of the line in `/readyz` by which a server reports its shutdown, as kube-apiserver does.
 const STOPS: &str = "[-]shutdown";
@@ -35,13 +32,13 @@ pub(crate) struct Found {
     pub(crate) learned: Option<Arc<Believer>>,
 }
 
-/// Checks one server within [`PATIENCE`].
-pub(crate) async fn check(server: &ServerUrl, believer: &Believer) -> Found {
-    let result = match tokio::time::timeout(PATIENCE, attempt(server, believer)).await {
-        Ok(result) => result,
-        Err(_) => Err(anyhow::anyhow!("no answer within {PATIENCE:?}")),
-    };
-    result.unwrap_or_else(|error| gone(&format!("{error:#}")))
+/// Checks one server.
+pub(crate) async fn check(server: ServerUrl, believer: Arc<Believer>, path: &Path) -> Found {
+    let measured = path.clone();
+    match path.unless_silent(async move { attempt(&server, &believer, &measured).await }).await {
+        Some(result) => result.unwrap_or_else(|error| gone(&format!("{error:#}"))),
+        None => Found { health: Health::Silent, ..gone(&format!("no answer within {:.1?}", path.timeout())) },
+    }
 }
 
 /// The result for a server that does not answer.
@@ -49,20 +46,21 @@ pub(crate) fn gone(why: &str) -> Found {
     Found { health: Health::Gone, why: why.to_owned(), told: None, learned: None }
 }
 
-async fn attempt(server: &ServerUrl, believer: &Believer) -> anyhow::Result<Found> {
+async fn attempt(server: &ServerUrl, believer: &Believer, path: &Path) -> anyhow::Result<Found> {
     let mut found = Found { health: Health::Ready, why: String::new(), told: None, learned: None };
     if believer.trust == Trust::Tcp {
-        TcpStream::connect((server.host(), server.port())).await.context("connect")?;
+        path.round_trip(TcpStream::connect((server.host(), server.port()))).await.context("connect")?;
         return Ok(found);
     }
     if let Trust::Hash(_) = believer.trust {
-        let (_, pem) = ask(&mut connect(server, believer).await?, server, CA_PATH).await?;
+        let (_, pem) =
+            path.round_trip(ask(&mut connect(server, believer, path).await?, server, CA_PATH)).await?;
         let ca = believer.trust.recognise(&pem).context("its CA")?;
         found.learned = Some(Arc::new(Believer::new(ca)?));
     }
     let believer = found.learned.as_deref().unwrap_or(believer);
-    let mut connection = connect(server, believer).await?;
-    let (status, text) = ask(&mut connection, server, "/readyz").await?;
+    let mut connection = connect(server, believer, path).await?;
+    let (status, text) = path.round_trip(ask(&mut connection, server, "/readyz")).await?;
     if status != StatusCode::OK {
         let stops = text.lines().any(|line| line.starts_with(STOPS));
         found.health = if stops { Health::Stopping } else { Health::Unready };
@@ -70,16 +68,24 @@ async fn attempt(server: &ServerUrl, believer: &Believer) -> anyhow::Result<Foun
         return Ok(found);
     }
     // Another kind of API server has no such list. Only the given servers are used then.
-    if let (StatusCode::OK, text) = ask(&mut connection, server, SERVERS_PATH).await? {
+    if let (StatusCode::OK, text) = path.round_trip(ask(&mut connection, server, SERVERS_PATH)).await? {
         found.told = Some(servers::parse(text.as_bytes())?);
     }
     Ok(found)
 }
 
-async fn connect(server: &ServerUrl, believer: &Believer) -> anyhow::Result<SendRequest<Empty<Bytes>>> {
-    let stream = TcpStream::connect((server.host(), server.port())).await.context("connect")?;
+async fn connect(
+    server: &ServerUrl,
+    believer: &Believer,
+    path: &Path,
+) -> anyhow::Result<SendRequest<Empty<Bytes>>> {
+    let stream =
+        path.round_trip(TcpStream::connect((server.host(), server.port()))).await.context("connect")?;
     let name = ServerName::try_from(server.host().to_owned())?;
-    let stream = TlsConnector::from(believer.tls.clone()).connect(name, stream).await.context("TLS")?;
+    let stream = path
+        .round_trip(TlsConnector::from(believer.tls.clone()).connect(name, stream))
+        .await
+        .context("TLS")?;
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // This task ends when its sender is dropped.
     tokio::spawn(connection);

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::choose::{self, Health, Standing};
 use crate::metrics::LbMetrics;
+use crate::path::Path;
 use crate::probe::{self, Found};
 use crate::trust::{Believer, Trust};
 
@@ -26,6 +27,7 @@ const RESULTS: usize = MOST_SERVERS;
 #[derive(Debug, Clone)]
 pub(crate) struct Backend {
     pub(crate) server: ServerUrl,
+    pub(crate) path: Path,
     pub(crate) end: CancellationToken,
 }
 
@@ -115,14 +117,22 @@ impl Watch {
         *known = listed
             .iter()
             .map(|server| {
-                before.remove(server).unwrap_or_else(|| Known {
-                    backend: Backend { server: server.clone(), end: CancellationToken::new() },
-                    standing: Standing { health: Health::Unknown, since: Instant::now(), fresh: false },
-                    task: tasks.spawn(check_for_ever(
-                        server.clone(),
-                        self.believer.subscribe(),
-                        found.clone(),
-                    )),
+                before.remove(server).unwrap_or_else(|| {
+                    let path = Path::default();
+                    Known {
+                        backend: Backend {
+                            server: server.clone(),
+                            path: path.clone(),
+                            end: CancellationToken::new(),
+                        },
+                        standing: Standing { health: Health::Unknown, since: Instant::now(), fresh: false },
+                        task: tasks.spawn(check_for_ever(
+                            server.clone(),
+                            path,
+                            self.believer.subscribe(),
+                            found.clone(),
+                        )),
+                    }
                 })
             })
             .collect();
@@ -176,7 +186,9 @@ impl Watch {
 /// Stores the result of a check, and logs a change.
 fn note(known: &mut Known, health: Health, why: &str) {
     known.standing.fresh = true;
-    if known.standing.health == health {
+    // Silence is no news of a server that is known to be unusable.
+    let is_unusable = matches!(known.standing.health, Health::Gone | Health::Former);
+    if known.standing.health == health || (health == Health::Silent && is_unusable) {
         return;
     }
     let server = &known.backend.server;
@@ -185,16 +197,21 @@ fn note(known: &mut Known, health: Health, why: &str) {
         Health::Unready | Health::Stopping => {
             tracing::warn!(%server, why, "server is not ready, preferring others")
         }
-        Health::Gone => tracing::warn!(%server, why, "server does not answer, preferring others"),
+        Health::Silent | Health::Gone => {
+            tracing::warn!(%server, why, "server does not answer, preferring others")
+        }
         Health::Former => {
             tracing::warn!(%server, "the cluster was recovered without this server, skipping it")
         }
     }
-    known.standing = Standing { health, since: Instant::now(), fresh: true };
+    let is_same_outage = (known.standing.health, health) == (Health::Silent, Health::Gone);
+    let since = if is_same_outage { known.standing.since } else { Instant::now() };
+    known.standing = Standing { health, since, fresh: true };
 }
 
 async fn check_for_ever(
     server: ServerUrl,
+    path: Path,
     believer: watch::Receiver<Arc<Believer>>,
     found: mpsc::Sender<(ServerUrl, Found)>,
 ) {
@@ -203,7 +220,7 @@ async fn check_for_ever(
     loop {
         ticks.tick().await;
         let now = believer.borrow().clone();
-        let result = probe::check(&server, &now).await;
+        let result = probe::check(server.clone(), now, &path).await;
         if found.send((server.clone(), result)).await.is_err() {
             return;
         }
