@@ -5,6 +5,7 @@
 //!
 //! A holder writes only within [`TENURE`] of its last renewal. So when the agents show that its node is lost, a
 //! candidate may take the Lease after [`TAKEOVER`], and a holder that lives after all has stopped writing by then.
+//! A holder whose renewals are too slow for that does not name its node, and writes until the [`DEADLINE`].
 //!
 //! A holder's identity names its node and the controllers that it runs. Those inside an API server run the others
 //! (`built_in`), and a candidate that takes the Lease gives them [`HANDOVER`] to stop.
@@ -21,6 +22,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::PostParams;
 use kube::{Api, Client};
 use litek8s_daemon::serve::Readiness;
+use litek8s_reconcile::rtt::RttEstimator;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +48,7 @@ const TAKEOVER: Duration = Duration::from_secs(3);
 const RENEWAL: Duration = Duration::from_secs(1);
 /// The longest interval between two attempts to take the Lease.
 const PERIOD: Duration = Duration::from_secs(2);
-/// Timeout of one attempt: a dead connection may not report an error.
+/// Timeout of one attempt on a fast path: a dead connection may not report an error.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a candidate waits after it took a Lease that the built-in controllers watch. It counts as part of the attempt.
 const HANDOVER: Duration = Duration::from_secs(2);
@@ -94,11 +96,18 @@ struct Progress {
     written: Option<Lease>,
     /// When the last successful write was sent.
     renewed: Instant,
+    /// How long the requests for the Lease take.
+    latency: RttEstimator,
 }
 
 impl Progress {
     fn new() -> Self {
-        Self { seen: Seen::new(TAKEOVER), written: None, renewed: Instant::now() }
+        Self {
+            seen: Seen::new(TAKEOVER),
+            written: None,
+            renewed: Instant::now(),
+            latency: RttEstimator::default(),
+        }
     }
 }
 
@@ -206,9 +215,11 @@ impl Election {
 
     /// Tries to take or renew the Lease. Returns whether this process holds it now.
     async fn attempt(&self, progress: &mut Progress, standby: Option<&Standby>) -> anyhow::Result<bool> {
-        let result = match tokio::time::timeout(PATIENCE, self.attempt_once(progress, standby)).await {
+        // A read, a write, and the handover.
+        let limit = PATIENCE.max(progress.latency.timeout(Duration::ZERO, PATIENCE) * 2 + HANDOVER);
+        let result = match tokio::time::timeout(limit, self.attempt_once(progress, standby)).await {
             Ok(result) => result.map_err(anyhow::Error::from),
-            Err(_) => Err(anyhow::anyhow!("the API did not answer in {} s", PATIENCE.as_secs())),
+            Err(_) => Err(anyhow::anyhow!("the API did not answer in {} s", limit.as_secs())),
         };
         match &result {
             Ok(_) => self.readiness.ready(),
@@ -227,7 +238,10 @@ impl Election {
         {
             return Ok(true);
         }
-        let Some(lease) = self.api.get_opt(NAME).await? else { return self.write(progress, None).await };
+        let sent = Instant::now();
+        let lease = self.api.get_opt(NAME).await?;
+        progress.latency.record(sent.elapsed());
+        let Some(lease) = lease else { return self.write(progress, None).await };
         let is_lost = |node: &str| standby.is_some_and(|standby| standby.is_lost(node));
         if progress.seen.step(&lease, &self.identity, Instant::now().into_std(), DURATION, is_lost)
             == Step::Wait
@@ -244,18 +258,24 @@ impl Election {
     /// Writes the Lease as ours, unless it has changed since `before`.
     async fn write(&self, progress: &mut Progress, before: Option<&Lease>) -> Result<bool, kube::Error> {
         let (sent, now, parameters) = (Instant::now(), jiff::Timestamp::now(), PostParams::default());
+        let (identity, tenure) = if progress.latency.smoothed() > Some(RENEWAL) {
+            (record::unlocated(&self.identity), DEADLINE)
+        } else {
+            // Candidates may act on this write even if its answer is lost.
+            self.tenure.set_end(self.tenure.end().min(sent + TENURE));
+            (self.identity.clone(), TENURE)
+        };
         let result = match before {
             Some(before) => {
-                self.api
-                    .replace(NAME, &parameters, &record::next(before, &self.identity, DURATION, now))
-                    .await
+                self.api.replace(NAME, &parameters, &record::next(before, &identity, DURATION, now)).await
             }
-            None => self.api.create(&parameters, &record::first(NAME, &self.identity, DURATION, now)).await,
+            None => self.api.create(&parameters, &record::first(NAME, &identity, DURATION, now)).await,
         };
         progress.written = taken(result)?;
+        progress.latency.record(sent.elapsed());
         if progress.written.is_some() {
             progress.renewed = sent;
-            self.tenure.set_end(sent + TENURE);
+            self.tenure.set_end(sent + tenure);
         }
         Ok(progress.written.is_some())
     }
@@ -273,7 +293,7 @@ impl Election {
 
     async fn release_once(&self) {
         let Ok(Some(lease)) = self.api.get_opt(NAME).await else { return };
-        if record::holder(&lease) == Some(&self.identity) {
+        if record::is_held_by(&lease, &self.identity) {
             let released = record::next(&lease, "", DURATION, jiff::Timestamp::now());
             if let Err(error) = self.api.replace(NAME, &PostParams::default(), &released).await {
                 tracing::warn!(%error, "failed to release the controllers' Lease; it will expire");
@@ -295,7 +315,45 @@ fn taken(result: Result<Lease, kube::Error>) -> Result<Option<Lease>, kube::Erro
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use kube::client::Body;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_holder_on_a_slow_path_may_always_write_and_is_not_replaced_early() {
+        // The stored Lease, and the round trip.
+        let state = Arc::new(Mutex::new((Lease::default(), Duration::ZERO)));
+        let shared = state.clone();
+        let api = tower::service_fn(move |request: http::Request<Body>| {
+            let state = shared.clone();
+            async move {
+                if let Ok(written) = serde_json::from_slice(&request.into_body().collect_bytes().await?) {
+                    state.lock().unwrap().0 = written;
+                }
+                let (lease, round_trip) = state.lock().unwrap().clone();
+                tokio::time::sleep(round_trip).await;
+                Ok::<_, tower::BoxError>(http::Response::new(Body::from(serde_json::to_vec(&lease)?)))
+            }
+        });
+        let (client, identity) = (Client::new(api, "default"), "me;node=a;runs=vips".to_owned());
+        let election = Election::new(client, "default", identity, Tenure::new(), Readiness::new("not yet"));
+        let mut progress = Progress::new();
+        for (millis, holder) in [(3000, "me;runs=vips"), (20, "me;node=a;runs=vips"), (2000, "me;runs=vips")]
+        {
+            state.lock().unwrap().1 = Duration::from_millis(millis);
+            for _ in 0..15 {
+                let _ = election.attempt(&mut progress, None).await;
+            }
+            let end = election.tenure.end();
+            assert!(election.attempt(&mut progress, None).await.unwrap());
+            assert!(Instant::now() < end, "the tenure has a gap at {millis} ms");
+            assert_eq!(election.tenure.end() <= Instant::now() + TENURE, holder.contains("node="));
+            let spec = state.lock().unwrap().0.spec.clone().unwrap();
+            assert_eq!((spec.holder_identity.as_deref(), spec.lease_transitions), (Some(holder), Some(0)));
+        }
+    }
 
     #[tokio::test]
     async fn an_api_that_never_answers_is_not_waited_for() {

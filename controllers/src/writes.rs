@@ -30,7 +30,7 @@ impl Tenure {
         self.0.send_replace(end);
     }
 
-    fn end(&self) -> Instant {
+    pub(crate) fn end(&self) -> Instant {
         *self.0.borrow()
     }
 

@@ -65,7 +65,8 @@ impl Seen {
         let seconds = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         let duration = seconds.map_or(least, Duration::from_secs);
         self.last = Some((spec, since));
-        let Some(other) = holder(lease).filter(|holder| *holder != BUILT_IN && *holder != identity) else {
+        let Some(other) = holder(lease).filter(|holder| *holder != BUILT_IN && !is_held_by(lease, identity))
+        else {
             return Step::Write;
         };
         let age = now.duration_since(since);
@@ -82,6 +83,16 @@ pub(super) fn holder(lease: &Lease) -> Option<&String> {
 /// The name of a process together with that of its node.
 pub(super) fn located(process: &str, node: Option<&str>) -> String {
     node.map_or_else(|| process.to_owned(), |node| format!("{process}{NODE}{node}"))
+}
+
+/// An identity without its node. The Lease of such a holder is taken only when it has expired.
+pub(super) fn unlocated(identity: &str) -> String {
+    node(identity).map_or_else(|| identity.to_owned(), |node| identity.replace(&format!("{NODE}{node}"), ""))
+}
+
+/// Whether the process with this identity holds the Lease, whether or not it names its node there.
+pub(super) fn is_held_by(lease: &Lease, identity: &str) -> bool {
+    holder(lease).is_some_and(|holder| unlocated(holder) == unlocated(identity))
 }
 
 /// The node of a holder, if it names one.
@@ -127,7 +138,7 @@ pub(super) fn first(name: &str, identity: &str, duration: Duration, now: Timesta
 /// The Lease renewed or taken over; an empty `identity` releases it.
 pub(super) fn next(lease: &Lease, identity: &str, duration: Duration, now: Timestamp) -> Lease {
     let mut next = if identity == BUILT_IN { shared(lease) } else { lease.clone() };
-    let same = holder(lease).map(String::as_str) == Some(identity);
+    let same = is_held_by(lease, identity);
     let spec = next.spec.get_or_insert_default();
     if !same && !identity.is_empty() {
         spec.acquire_time = Some(MicroTime(now));
