@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_liveness::RENEW_INTERVAL;
 
 use super::allocate::later;
 
@@ -13,8 +14,6 @@ use super::allocate::later;
 const FLAP_WINDOW: SignedDuration = SignedDuration::from_secs(600);
 /// The delay in seconds, by the number of false alarms. The last one bounds what a real death costs.
 const FLAP_DELAYS: [i64; 4] = [0, 0, 4, 8];
-/// A silence begins at most this long after the last renewal of the Lease.
-const RENEW_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 
 /// The evidence about a node that may hold VIPs if it answers.
 #[derive(Debug, Clone, Copy, Default)]
@@ -65,6 +64,7 @@ impl Damping {
     pub(super) fn deadline(&self, node: &str, timeout: SignedDuration) -> Option<Timestamp> {
         let history = self.0.get(node).filter(|history| history.is_failing)?;
         let delay = timeout.max(SignedDuration::from_secs(*FLAP_DELAYS.get(history.returns.len())?));
+        // The silence may have begun just before the next renewal was due.
         delay.is_positive().then_some(later(history.silent_since?, delay.saturating_add(RENEW_INTERVAL)))
     }
 }
