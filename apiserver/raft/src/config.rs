@@ -164,16 +164,6 @@ impl Config {
     }
 }
 
-impl Config {
-    /// The disk that a replica with this configuration uses: `disk`, or else its directory, created and locked.
-    ///
-    /// # Errors
-    /// When the directory cannot be created, or another process has locked it.
-    pub fn open_disk(&self) -> Result<Arc<dyn Disk>, crate::OpenError> {
-        crate::replica::opening::open_disk(self)
-    }
-}
-
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Config")

@@ -28,6 +28,16 @@ pub(crate) fn is_used(data_dir: &Path) -> bool {
     data_dir.join(DIRECTORY).is_dir()
 }
 
+impl Config {
+    /// The disk that a replica with this configuration uses: `disk`, or else its directory, created and locked.
+    ///
+    /// # Errors
+    /// When the directory cannot be created, or another process has locked it.
+    pub fn open_disk(&self) -> Result<Arc<dyn Disk>, OpenError> {
+        open_disk(self)
+    }
+}
+
 pub(crate) fn open_disk(config: &Config) -> Result<Arc<dyn Disk>, OpenError> {
     if let Some(disk) = &config.disk {
         return Ok(disk.clone());
