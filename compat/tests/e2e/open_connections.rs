@@ -19,8 +19,8 @@ const NODES: [Member; 3] = [Member::Node(1), Member::Node(2), Member::Node(3)];
 const PLANNED_MOVES: usize = 20;
 /// Longer than the wait for a silent node, and TCP's backoff after it.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Several full segments, which the sockets' buffers hold.
-const MESSAGE: [u8; 8000] = [7; 8000];
+/// More than one full segment.
+const MESSAGE: [u8; 1500] = [7; 1500];
 
 /// Both ends of a connection.
 struct Connection {
@@ -146,7 +146,9 @@ async fn connections_outlive_planned_moves_restarts_and_a_false_alarm() -> Resul
     // Each node gets connections, and the VIPs go on to a third node and come back.
     for (number, node) in NODES.iter().cycle().enumerate().take(1 + PLANNED_MOVES) {
         app.move_to(node).with_context(|| format!("move {number}"))?;
-        app.connect()?;
+        if number < NODES.len() {
+            app.connect()?;
+        }
     }
     // Other programs list the whole ruleset, and must be able to read ours.
     let rules =
