@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, litek8s, within};
-use litek8s_lab::{Home, Lab, LabOptions, Latency, Layout, Member, Nat, Role, Runtime};
+use litek8s_lab::{Direction, Home, Lab, LabOptions, Latency, Layout, Member, Nat, Role, Runtime, Shape};
 use serde_json::Value;
 
 const CLOUD: Member = Member::Server;
@@ -69,6 +69,19 @@ impl Sites {
     fn write_on(&self, servers: &[Member]) -> Result<()> {
         let write = "kubectl annotate namespace default --overwrite at=$(date +%s%N)";
         servers.iter().try_for_each(|server| self.prints(server, write, "annotated", 1))
+    }
+
+    /// The leader, and the member whose cable is the line of its site.
+    fn leader(&self) -> Result<(Member, Member)> {
+        let list = self.run(&CLOUD, "litek8s server list | tr -s ' '")?;
+        let sites = [(CLOUD, CLOUD), (ONE, Member::Home(1)), (OTHER, Member::Home(2))];
+        let leads = |server: &Member| list.lines().any(|line| line.starts_with(&format!("{server} leader ")));
+        sites.into_iter().find(|(server, _)| leads(server)).with_context(|| format!("no leader in {list}"))
+    }
+
+    /// Delays all that a member sends.
+    async fn delay(&self, line: &Member, millis: u64) -> Result<()> {
+        self.0.lab.shape(line, Direction::Up, Shape::default().delay(Duration::from_millis(millis))).await
     }
 
     fn await_redundancy(&self) -> Result<()> {
@@ -174,8 +187,46 @@ async fn without_a_mesh_the_public_server_relays_and_is_named() -> Result<()> {
     sites.0.passed()
 }
 
+#[tokio::test]
+async fn a_leader_on_a_slow_line_hands_over_and_goes_on_serving() -> Result<()> {
+    let sites = Sites::in_mesh("sitesslow", Runtime::None).await?;
+    sites.await_redundancy()?;
+    let (slow, line) = within(TIMEOUT, "a leader", || sites.leader())?;
+    sites.delay(&line, 400).await?;
+    within(TIMEOUT, "another leader", || {
+        ensure!(sites.leader()?.0 != slow, "{slow} leads");
+        Ok(())
+    })?;
+    sites.write_on(&[CLOUD, ONE, OTHER])?;
+    sites.0.passed()
+}
+
 mod long {
     use super::*;
+
+    #[tokio::test]
+    async fn servers_a_second_apart_replace_their_leader_and_boot() -> Result<()> {
+        let sites = Sites::in_mesh("sitesfar", Runtime::None).await?;
+        let (lab, servers) = (&sites.0.lab, [CLOUD, ONE, OTHER]);
+        sites.await_redundancy()?;
+        for line in [CLOUD, Member::Home(1), Member::Home(2)] {
+            sites.delay(&line, 500).await?;
+        }
+        sites.write_on(&servers)?;
+        let (leader, _) = within(TIMEOUT, "a leader", || sites.leader())?;
+        let others: Vec<_> = servers.iter().filter(|server| **server != leader).cloned().collect();
+        lab.power_off(&leader).await?;
+        sites.write_on(&others)?;
+        for server in &others {
+            lab.power_off(server).await?;
+        }
+        for server in &servers {
+            lab.start(server).await?;
+        }
+        sites.write_on(&servers)?;
+        sites.reaches_agents(&CLOUD, &[ONE, OTHER, NODE])?;
+        sites.0.passed()
+    }
 
     #[tokio::test]
     async fn homes_behind_ipv6_firewalls_go_on_alone() -> Result<()> {
