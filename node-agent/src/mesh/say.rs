@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
-use litek8s_client::{Client, Condition, ConditionStatus, FIELD_MANAGER, NodeStatusPart, Session};
+use kube::{Api, Resource};
+use litek8s_client::{Client, Condition, ConditionStatus, EventType, FIELD_MANAGER, NodeStatusPart, Session};
 use litek8s_crds::{NatClass, names};
 use litek8s_plan::mesh::LEAST_IPV4_MTU;
 use litek8s_tunnel::Carrier;
@@ -135,6 +135,7 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
                         .node_status()
                         .set("mesh", NodeStatusPart { conditions, ..NodeStatusPart::default() });
                 }
+                record_unavailable(client, &written, &wanted);
                 written = wanted;
                 failing = false;
                 if says.changed().await.is_err() {
@@ -153,6 +154,18 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
                 tokio::time::sleep(RETRY).await;
             }
         }
+    }
+}
+
+/// Records an Event when the pod network becomes unavailable, or is so for another reason.
+fn record_unavailable(client: &Client, before: &Says, now: &Says) {
+    if let Some(condition) = now.conditions.get(NETWORK_UNAVAILABLE)
+        && condition.status == ConditionStatus::True
+        && before.conditions.get(NETWORK_UNAVAILABLE).is_none_or(|before| before.reason != condition.reason)
+        && let Some(node) = client.node().borrow().as_deref()
+    {
+        let Condition { reason, message, .. } = condition;
+        client.recorder().record(node.object_ref(&()), EventType::Warning, reason, message.clone());
     }
 }
 
