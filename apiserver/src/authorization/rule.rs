@@ -114,14 +114,17 @@ fn covers_all(own: &[String], wanted: &[String]) -> bool {
 }
 
 /// Whether a rule's resource matches. `*/status` matches the subresource of every resource; RBAC has no `pods/*`.
+///
+/// The rule is compared with the joined name, so an access review may also ask for the resource `pods/status`.
 fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
     if rule == ALL {
         return true;
     }
-    match rule.split_once('/') {
-        None => subresource.is_empty() && rule == resource,
-        Some((own, sub)) => !subresource.is_empty() && sub == subresource && (own == ALL || own == resource),
+    if subresource.is_empty() {
+        return rule == resource;
     }
+    let parent = rule.strip_suffix(subresource).and_then(|rest| rest.strip_suffix('/'));
+    parent.is_some_and(|parent| parent == ALL || parent == resource)
 }
 
 fn resource_covers(own: &str, wanted: &str) -> bool {
@@ -198,6 +201,14 @@ mod tests {
             let rule = rule(&["get"], &[""], &[own], &[]);
             assert_eq!(rule.allows(&ask("get", "", wanted, "")), expected, "{own} for {wanted}");
         }
+    }
+
+    #[test]
+    fn a_review_may_name_the_subresource_in_its_resource() {
+        let joined = Attributes { resource: "pods/status", ..ask("get", "", "pods", "") };
+        let allows = |own| rule(&["get"], &[""], &[own], &[]).allows(&joined);
+        assert_eq!(["pods/status", "*"].map(allows), [true; 2]);
+        assert_eq!(["pods", "pods/log", "*/status"].map(allows), [false; 3]);
     }
 
     #[test]
