@@ -70,6 +70,19 @@ fn a_copy_has_all_that_its_source_has() {
 }
 
 #[test]
+fn the_archive_of_a_release_is_unpacked_whole() {
+    let source = tree(
+        "mkdir a; seq 99 >a/rows; ln a/rows same; ln -s nowhere link; mkfifo fifo; truncate -s 1M holes; echo x >>holes
+        chown -hR 70000:8 .; chmod -R 750 .; find . -exec touch -hd @1000 {} +",
+    );
+    let parent = tempdir().unwrap();
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../compat/releases/move-archive.bin");
+    unpack(&fs::read(released).unwrap(), &parent).unwrap();
+    let describe = r"find . -printf '%p %M %U %G %n %T@ %l\n' | sort; cksum same holes";
+    assert_eq!(shell(&parent.path().join("data"), describe), shell(source.path(), describe));
+}
+
+#[test]
 fn a_stream_that_is_cut_or_damaged_is_refused() {
     let mut stream = packed(&tree("echo precious >rows"));
     // Later cuts sync the disk, which is slow.
