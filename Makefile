@@ -92,7 +92,7 @@ nemesis: ## Let everything happen to SERVERS=5 real API servers for MINUTES=10, 
 .PHONY: upgrade
 upgrade: ## Upgrade three servers and their agents from each release (only FROM=8abd3112), while clients write
 	@scripts/tools.sh test
-	@for release in $(or $(FROM),eb5fb55 8abd3112); do scripts/upgrade.sh $$release; done
+	@for release in $(or $(FROM),eb5fb55 8abd3112 23c0c364); do scripts/upgrade.sh $$release; done
 
 .PHONY: policy-vectors
 policy-vectors: ## Run the network policy cases in the file LITEK8S_POLICY_VECTORS, by the model and with packets
@@ -118,8 +118,8 @@ fix: ## Rewrite what verify would refuse and a tool can mend
 .PHONY: bench
 bench: ## Measure against the targets, results in bench/results/
 	@scripts/tools.sh bench
-	@cargo build --release --locked -p litek8s -p litek8s-bench
-	@scripts/bench.sh "$$(scripts/target-dir.sh)/release" $(BENCH_ARGS)
+	@cargo build --profile dist --locked -p litek8s -p litek8s-bench
+	@scripts/bench.sh "$$(scripts/target-dir.sh)/dist" $(BENCH_ARGS)
 
 .PHONY: tools
 tools: ## Bring pinned kubectl, Helm and the Debian tools into place

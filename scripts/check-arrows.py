@@ -32,6 +32,7 @@ ARROWS = {
     "liveness": {"podspec", "reconcile"},
     "podspec": {"quantity"},
     "quantity": set(),
+    "codec": set(),
     "reconcile": set(),
     "raft": {"store", "reconcile"},
     "base2histogram": set(),
@@ -73,8 +74,11 @@ ARROWS = {
 # The crates that have client commands.
 for crate in ("litek8s", "cluster", "controllers", "doctor", "migrate", "monitoring", "node-agent", "peer", "storage", "web"):
     ARROWS[crate].add("cli")
+# The crates that decode built-in kinds themselves.
+for crate in ("client", "controllers", "lab", "migrate", "policy-compiler", "workloads"):
+    ARROWS[crate].add("codec")
 # What would bring a clock, a file, a socket or an executor into code that only decides.
-PURE = {"store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
+PURE = {"codec", "store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
 PURE |= {"attach", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.

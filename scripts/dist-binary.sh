@@ -53,9 +53,9 @@ wrapper() {
     install --compare "$scratch/$name" "$tools/$name"
 }
 
-binary=$(scripts/target-dir.sh)/release/litek8s compiler=gcc options=() launcher=()
+binary=$(scripts/target-dir.sh)/dist/litek8s compiler=gcc options=() launcher=()
 if [ "$arch" != "$(uname -m)" ]; then
-    binary=$(scripts/target-dir.sh)/$target/release/litek8s compiler=$arch-linux-gnu-gcc options=(--target "$target")
+    binary=$(scripts/target-dir.sh)/$target/dist/litek8s compiler=$arch-linux-gnu-gcc options=(--target "$target")
     launcher=("qemu-$arch" -L "/usr/$arch-linux-gnu")
     command -v "$compiler" >/dev/null || die "no C compiler for $arch: run scripts/tools.sh dist"
     command -v "qemu-$arch" >/dev/null || die "no emulator for $arch: run scripts/tools.sh dist"
@@ -84,6 +84,6 @@ if [ -z "${LITEK8S_GIT_COMMIT:-}" ] && git ls-files --error-unmatch Makefile >/d
     export LITEK8S_GIT_COMMIT
 fi
 say "building the binary for $arch"
-env "CC_${target//-/_}=$compiler" cargo rustc --locked --release -p litek8s --bin litek8s "${options[@]}" -- -C "linker=$compiler"
+env "CC_${target//-/_}=$compiler" cargo rustc --locked --profile dist -p litek8s --bin litek8s "${options[@]}" -- -C "linker=$compiler"
 "${launcher[@]}" "$binary" --version
 echo "$binary" >&3

@@ -13,8 +13,8 @@ done
 binary=${LITEK8S_BIN:-}
 if [ -z "$binary" ]; then
     say "building the binary"
-    cargo build --quiet --locked --release -p litek8s
-    binary=$(scripts/target-dir.sh)/release/litek8s
+    cargo build --quiet --locked --profile dist -p litek8s
+    binary=$(scripts/target-dir.sh)/dist/litek8s
 fi
 
 root=$(mktemp -d)

@@ -76,7 +76,7 @@ struct Options {
     #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Sites, Part::QuietSites, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::ClientAddress, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
-    #[arg(long, default_value = "target/release/litek8s")]
+    #[arg(long, default_value = "target/dist/litek8s")]
     binary: PathBuf,
     /// Where the results are written.
     #[arg(long, default_value = "bench/results")]
@@ -152,10 +152,9 @@ async fn main() -> anyhow::Result<()> {
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is already installed"))?;
     let options = Options::parse();
-    let binary = options
-        .binary
-        .canonicalize()
-        .with_context(|| format!("{}: build it with `cargo build --release`", options.binary.display()))?;
+    let binary = options.binary.canonicalize().with_context(|| {
+        format!("{}: build it with `cargo build --profile dist`", options.binary.display())
+    })?;
     let mut parts = options.parts.clone();
     if parts.contains(&Part::Vip) && !parts.contains(&Part::Failover) {
         parts.push(Part::Failover);

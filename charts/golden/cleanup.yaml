@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -29,9 +29,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: v1
@@ -43,9 +43,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/agent-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -56,9 +56,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [netwrangler.dev]
     resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
@@ -86,9 +86,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # They wait until their kinds are served.
   - apiGroups: [apiextensions.k8s.io]
@@ -164,9 +164,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -185,9 +185,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -207,9 +207,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -230,9 +230,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
@@ -253,9 +253,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -275,9 +275,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -297,9 +297,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   selector:
     matchLabels:
@@ -317,9 +317,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-agent
       priorityClassName: "system-node-critical"
@@ -343,7 +343,7 @@ spec:
         - operator: Exists
       containers:
         - name: agent
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -415,9 +415,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   replicas: 0
   # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
@@ -437,9 +437,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: controllers
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-controllers
       priorityClassName: "system-cluster-critical"
@@ -476,7 +476,7 @@ spec:
               app.kubernetes.io/component: controllers
       containers:
         - name: controllers
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - controllers
@@ -536,9 +536,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -584,9 +584,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   policyName: vips-suite-litek8s-agent
   validationActions: [Deny]
@@ -602,9 +602,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: cleanup
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
   annotations:
     helm.sh/hook: pre-delete
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -616,9 +616,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: cleanup
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       restartPolicy: Never
       serviceAccountName: suite-litek8s-controllers
@@ -639,7 +639,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: cleanup
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - controllers

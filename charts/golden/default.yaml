@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -29,9 +29,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: v1
@@ -43,9 +43,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # CustomResourceDefinition bgppeers.netwrangler.dev, kept at uninstall
 ---
@@ -72,9 +72,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [netwrangler.dev]
     resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
@@ -102,9 +102,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # They wait until their kinds are served.
   - apiGroups: [apiextensions.k8s.io]
@@ -180,9 +180,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -201,9 +201,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -223,9 +223,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -246,9 +246,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
@@ -269,9 +269,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -291,9 +291,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -313,9 +313,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   selector:
     matchLabels:
@@ -332,9 +332,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-agent
       priorityClassName: "system-node-critical"
@@ -358,7 +358,7 @@ spec:
         - operator: Exists
       containers:
         - name: agent
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -433,9 +433,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   replicas: 2
   # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
@@ -455,9 +455,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: controllers
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-controllers
       priorityClassName: "system-cluster-critical"
@@ -494,7 +494,7 @@ spec:
               app.kubernetes.io/component: controllers
       containers:
         - name: controllers
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - controllers
@@ -554,9 +554,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -602,9 +602,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   policyName: vips-suite-litek8s-agent
   validationActions: [Deny]

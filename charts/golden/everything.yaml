@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -44,9 +44,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -65,9 +65,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: v1
@@ -79,9 +79,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/extra.yaml
 apiVersion: v1
@@ -99,9 +99,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: metrics
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
     grafana_dashboard: "1"
 data:
   litek8s.json: |-
@@ -693,9 +693,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [netwrangler.dev]
     resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
@@ -723,9 +723,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # They wait until their kinds are served.
   - apiGroups: [apiextensions.k8s.io]
@@ -804,9 +804,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -825,9 +825,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -847,9 +847,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -870,9 +870,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
@@ -893,9 +893,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -915,9 +915,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -937,9 +937,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   selector:
     matchLabels:
@@ -956,9 +956,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
         example.org/team: network
     spec:
       serviceAccountName: litek8s-agent
@@ -1064,9 +1064,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   replicas: 2
   # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
@@ -1086,9 +1086,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: controllers
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
       annotations:
         example.org/team: network
     spec:
@@ -1194,9 +1194,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
     release: prometheus
 spec:
   selector:
@@ -1222,9 +1222,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
     release: prometheus
 spec:
   selector:
@@ -1253,9 +1253,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: metrics
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   groups:
     - name: litek8s
@@ -1483,9 +1483,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -1531,9 +1531,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   policyName: vips-litek8s-agent
   validationActions: [Deny]

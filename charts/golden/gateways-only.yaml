@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: v1
@@ -22,9 +22,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/agent-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -35,9 +35,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [netwrangler.dev]
     resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
@@ -65,9 +65,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # They wait until their kinds are served.
   - apiGroups: [apiextensions.k8s.io]
@@ -115,9 +115,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -136,9 +136,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -158,9 +158,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -181,9 +181,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
@@ -204,9 +204,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -226,9 +226,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -248,9 +248,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   selector:
     matchLabels:
@@ -267,9 +267,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-agent
       priorityClassName: "system-node-critical"
@@ -370,9 +370,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   replicas: 1
   # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
@@ -392,9 +392,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: controllers
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-controllers
       priorityClassName: "system-cluster-critical"

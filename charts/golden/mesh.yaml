@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   maxUnavailable: 1
   selector:
@@ -29,9 +29,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: v1
@@ -43,9 +43,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 ---
 # Source: litek8s/templates/agent-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -56,9 +56,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [netwrangler.dev]
     resources: [bgppeers, vipaddresses, vipconfigs, vipgateways, vipguards, vipnetworks, viproutes]
@@ -90,9 +90,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # They wait until their kinds are served.
   - apiGroups: [apiextensions.k8s.io]
@@ -181,9 +181,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -202,9 +202,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -224,9 +224,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -247,9 +247,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 rules:
   # The agents' Leases show which nodes are alive; the controllers' Lease elects the leader.
   - apiGroups: [coordination.k8s.io]
@@ -270,9 +270,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -292,9 +292,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -314,9 +314,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   selector:
     matchLabels:
@@ -333,9 +333,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-agent
       priorityClassName: "system-node-critical"
@@ -359,7 +359,7 @@ spec:
         - operator: Exists
       containers:
         - name: agent
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -451,9 +451,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: controllers
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   replicas: 2
   # A new one waits for the Lease of an old one, so both may run. On the host's network it also waits for the port.
@@ -473,9 +473,9 @@ spec:
         app.kubernetes.io/name: litek8s
         app.kubernetes.io/instance: suite
         app.kubernetes.io/component: controllers
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: litek8s-0.2.0
+        helm.sh/chart: litek8s-0.3.0
     spec:
       serviceAccountName: suite-litek8s-controllers
       priorityClassName: "system-cluster-critical"
@@ -516,7 +516,7 @@ spec:
               app.kubernetes.io/component: controllers
       containers:
         - name: controllers
-          image: "example.org/litek8s:0.2.0"
+          image: "example.org/litek8s:0.3.0"
           imagePullPolicy: IfNotPresent
           args:
             - controllers
@@ -578,9 +578,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -648,9 +648,9 @@ metadata:
     app.kubernetes.io/name: litek8s
     app.kubernetes.io/instance: suite
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: litek8s-0.2.0
+    helm.sh/chart: litek8s-0.3.0
 spec:
   policyName: vips-suite-litek8s-agent
   validationActions: [Deny]

@@ -62,7 +62,7 @@ def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
     parser.add_argument("--results", type=Path, default=ROOT / "bench/results", help="the directory of the result")
     options = parser.parse_args()
     if not options.binary.is_file():
-        sys.exit(f"{options.binary} is no file: build it with `cargo build --release`")
+        sys.exit(f"{options.binary} is no file: build it with `cargo build --profile dist`")
     return options
 
 

@@ -69,7 +69,7 @@ pub(crate) fn constraints(spec: &Value) -> Option<PodSpec> {
         "nodeName": spec["nodeName"], "nodeSelector": spec["nodeSelector"], "tolerations": tolerations,
         "affinity": {"nodeAffinity": spec["affinity"]["nodeAffinity"]},
     });
-    serde_json::from_value(fields).ok()
+    litek8s_codec::decode_value(&fields).ok()
 }
 
 /// Adds a toleration of all taints with this key and effect; it replaces an equal one.

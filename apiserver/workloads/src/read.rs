@@ -16,7 +16,7 @@ pub(crate) fn value(object: &Object) -> Option<Value> {
 /// As [`value`], into a type.
 pub(crate) fn typed<T: DeserializeOwned>(object: &Object) -> Option<T> {
     let stored_as = &object.key.resource;
-    serde_json::from_slice(&mended(&stored_as.group, &stored_as.resource, &object.json)).ok()
+    litek8s_codec::decode_slice(&mended(&stored_as.group, &stored_as.resource, &object.json)).ok()
 }
 
 /// A string; empty when missing.

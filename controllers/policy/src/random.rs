@@ -75,7 +75,9 @@ pub fn cluster(seed: u64, shape: &Shape) -> Cluster {
 
 #[expect(clippy::expect_used, reason = "a test must not go on without an object")]
 fn typed<T: DeserializeOwned>(objects: impl Iterator<Item = Value>) -> Vec<T> {
-    objects.map(|object| serde_json::from_value(object).expect("a generated object has its type")).collect()
+    objects
+        .map(|object| litek8s_codec::decode_value(&object).expect("a generated object has its type"))
+        .collect()
 }
 
 /// SplitMix64, seeded with its field.

@@ -78,7 +78,7 @@ impl HollowNodes {
 /// Creates the Node as a kubelet does, in state Ready, and both Leases.
 async fn register(client: &Client, name: &str) -> Result<()> {
     let nodes = Api::<Node>::all(client.clone());
-    let node: Node = serde_json::from_value(json!({"metadata": {"name": name,
+    let node: Node = litek8s_codec::decode_value(&json!({"metadata": {"name": name,
         "labels": {"kubernetes.io/hostname": name, "kubernetes.io/os": "linux"}}}))?;
     nodes.create(&PostParams::default(), &node).await.with_context(|| format!("Node {name}"))?;
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "KubeletReady",
@@ -86,7 +86,7 @@ async fn register(client: &Client, name: &str) -> Result<()> {
     nodes.patch_status(name, &PatchParams::default(), &Patch::Merge(&ready)).await?;
     for (namespace, lease) in leases(name) {
         let object: Lease =
-            serde_json::from_value(json!({"metadata": {"name": lease}, "spec": lease_spec(name)}))?;
+            litek8s_codec::decode_value(&json!({"metadata": {"name": lease}, "spec": lease_spec(name)}))?;
         let api = Api::<Lease>::namespaced(client.clone(), namespace);
         api.create(&PostParams::default(), &object).await.with_context(|| format!("Lease {lease}"))?;
     }

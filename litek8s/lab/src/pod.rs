@@ -225,7 +225,7 @@ fn object(options: &PodOptions, topology: &Topology) -> Result<Pod> {
     let command: Vec<_> = options.command.iter().map(|word| word.to_string_lossy()).collect();
     let labels: serde_json::Map<String, Value> =
         options.labels.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
-    Ok(serde_json::from_value(json!({
+    Ok(litek8s_codec::decode_value(&json!({
         "metadata": {"name": options.pod, "labels": labels, "annotations": {EXTERNAL_RUNTIME: "true"}},
         "spec": {
             "nodeName": topology.node_name(&options.node),

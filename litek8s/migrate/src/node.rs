@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, PodTemplateSpec};
 use kube::ResourceExt;
+use litek8s_codec::decode_value;
 use litek8s_podspec::local_path;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::report::{Judgement, Verdict};
@@ -21,22 +21,22 @@ pub(crate) fn pod_of(object: &Value) -> Option<Pod> {
         ("v1" | "apps/v1" | "batch/v1", _) => object.pointer("/spec/template")?,
         _ => return None,
     };
-    let PodTemplateSpec { metadata, spec } = PodTemplateSpec::deserialize(template).ok()?;
+    let PodTemplateSpec { metadata, spec } = decode_value::<PodTemplateSpec>(template).ok()?;
     Some(Pod { metadata: metadata.unwrap_or_default(), spec, status: None })
 }
 
 pub(crate) fn judge(object: &Value) -> Vec<Judgement> {
     let judgement = match object["kind"].as_str() {
-        Some("PersistentVolume") => PersistentVolume::deserialize(object).ok().and_then(|it| volume(&it)),
+        Some("PersistentVolume") => decode_value::<PersistentVolume>(object).ok().and_then(|it| volume(&it)),
         Some("PersistentVolumeClaim") => {
-            PersistentVolumeClaim::deserialize(object).ok().and_then(|it| claim(&it))
+            decode_value::<PersistentVolumeClaim>(object).ok().and_then(|it| claim(&it))
         }
         Some("RuntimeClass") => {
             let refusal =
                 object["handler"].as_str().and_then(|it| litek8s_runtime::handler_program(it).err());
             refusal.map(|why| (Verdict::Blocked, why.to_string()))
         }
-        Some("ConfigMap") => ConfigMap::deserialize(object).ok().and_then(|it| config_map(&it)),
+        Some("ConfigMap") => decode_value::<ConfigMap>(object).ok().and_then(|it| config_map(&it)),
         _ => pod_of(object).and_then(|it| pod(&it)),
     };
     Vec::from_iter(judgement)

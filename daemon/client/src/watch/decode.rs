@@ -81,7 +81,7 @@ fn collection<K: Object>(kube: kube::Client, selector: Selector) -> Collection {
 }
 
 fn decode<K: Object>(json: &str) -> Result<K, Unreadable> {
-    let mut object: K = serde_json::from_str(json).map_err(|error| report(&K::kind(&()), json, &error))?;
+    let mut object: K = litek8s_codec::decode(json).map_err(|error| report(&K::kind(&()), json, &error))?;
     // These make up most of an object, and nothing here reads them.
     object.meta_mut().managed_fields = None;
     if let Some(Node { status: Some(status), .. }) = (&mut object as &mut dyn Any).downcast_mut() {

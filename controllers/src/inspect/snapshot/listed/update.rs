@@ -43,7 +43,7 @@ impl<K: ResourceExt + DeserializeOwned> Listed<K> {
     fn insert(&mut self, mut object: DynamicObject) {
         self.remove(&object);
         object.metadata.managed_fields = None;
-        if let Ok(typed) = serde_json::to_vec(&object).and_then(|json| serde_json::from_slice(&json)) {
+        if let Ok(typed) = serde_json::to_vec(&object).and_then(|json| litek8s_codec::decode_slice(&json)) {
             self.push(typed);
         } else {
             self.unreadable.insert(key(&object));
