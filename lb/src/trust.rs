@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki;
+use litek8s_daemon::tls::ServerVerifier;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 
@@ -55,20 +56,15 @@ impl Trust {
     }
 
     fn tls(&self) -> anyhow::Result<Arc<ClientConfig>> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let algorithms = provider.signature_verification_algorithms;
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let builder = match self {
+        let verifier = match self {
             Self::Ca(der) => {
-                let mut roots = RootCertStore::empty();
-                roots.add(CertificateDer::from(der.clone())).context("the CA cannot be used")?;
-                builder.with_root_certificates(roots)
+                let ca = CertificateDer::from(der.clone());
+                RootCertStore::empty().add(ca.clone()).context("the CA cannot be used")?;
+                ServerVerifier::trusting(vec![ca])
             }
-            Self::Tcp | Self::Anybody | Self::Hash(_) => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(pki::AnyCertificate(algorithms))),
+            Self::Tcp | Self::Anybody | Self::Hash(_) => ServerVerifier::skip_verify(),
         };
-        Ok(Arc::new(builder.with_no_client_auth()))
+        Ok(Arc::new(verifier.client()?.with_no_client_auth()))
     }
 }
 

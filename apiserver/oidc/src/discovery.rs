@@ -2,13 +2,11 @@
 
 use std::error::Error;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use litek8s_daemon::tls::ServerVerifier;
 use litek8s_machinery::field::FieldError;
 use reqwest::{Client, Url};
-use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -72,13 +70,9 @@ impl Discovery {
             [] => rustls_native_certs::load_native_certs().certs,
             given => given.to_vec(),
         };
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = Arc::new(ServerVerifier::new(trusted, &provider));
-        let tls = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+        let tls = ServerVerifier::trusting(trusted)
+            .client()
             .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         let builder = Client::builder()
             .user_agent(concat!("litek8s/", env!("CARGO_PKG_VERSION")))

@@ -3,7 +3,6 @@
 //! upgrades are possible.
 
 use std::error::Error;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,7 +13,6 @@ use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 
 use super::FrontProxy;
@@ -41,14 +39,7 @@ impl Client {
     ) -> Result<Self, String> {
         let host = service.host();
         let name = ServerName::try_from(host.clone()).map_err(|error| format!("{host:?}: {error}"))?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = trust(bundle, insecure, &provider)?;
-        let tls = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(front_proxy.certificate());
+        let tls = trust(bundle, insecure)?.with_client_cert_resolver(front_proxy.certificate());
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_only()

@@ -2,14 +2,13 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use super::TlsError;
+use super::{ServerVerifier, TlsError};
 
 /// Verifies servers, and through [`Roots::clients`] clients.
 #[derive(Debug)]
@@ -18,7 +17,7 @@ pub struct Roots(RwLock<Verifiers>);
 #[derive(Debug, Clone)]
 struct Verifiers {
     clients: Arc<dyn ClientCertVerifier>,
-    servers: Arc<WebPkiServerVerifier>,
+    servers: Arc<ServerVerifier>,
     /// rustls borrows these for as long as the verifier lives, so those of each rotation are leaked: some 100 bytes.
     subjects: &'static [DistinguishedName],
 }
@@ -28,10 +27,11 @@ impl Verifiers {
         let mut store = RootCertStore::empty();
         authorities.iter().try_for_each(|der| store.add(der.as_slice().into()))?;
         let (store, provider) = (Arc::new(store), Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let trusted = authorities.iter().cloned().map(CertificateDer::from).collect();
         Ok(Self {
             subjects: store.subjects().leak(),
-            clients: WebPkiClientVerifier::builder_with_provider(store.clone(), provider.clone()).build()?,
-            servers: WebPkiServerVerifier::builder_with_provider(store, provider).build()?,
+            servers: Arc::new(ServerVerifier::new(trusted, &provider)),
+            clients: WebPkiClientVerifier::builder_with_provider(store, provider).build()?,
         })
     }
 }

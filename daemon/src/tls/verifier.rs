@@ -1,12 +1,15 @@
-//! Verifies servers that people set up themselves. OpenSSL by default marks their certificates as authorities, which
-//! Go accepts and webpki does not. Issuer, name and dates are checked all the same.
+//! The verifier of our TLS clients. It takes what Go takes and webpki does not: a server's certificate that is itself
+//! among the trusted ones, or that is marked as an authority, as OpenSSL does by default. Issuer, name and dates are
+//! checked all the same.
+
+use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::parse_x509_certificate;
@@ -28,6 +31,26 @@ impl ServerVerifier {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         Self { trusted, roots, algorithms: provider.signature_verification_algorithms, insecure: false }
+    }
+
+    /// [`Self::new`] with the provider that all of litek8s uses.
+    pub fn trusting(trusted: Vec<CertificateDer<'static>>) -> Self {
+        Self::new(trusted, &crypto::aws_lc_rs::default_provider())
+    }
+
+    /// Verifies nothing. The certificate is not even parsed, so it may be of X.509 version 1, or have a short key.
+    pub fn skip_verify() -> Self {
+        Self::trusting(Vec::new()).insecure(true)
+    }
+
+    /// The configuration of a client with this verifier, for TLS 1.2 and 1.3, up to its own certificate.
+    ///
+    /// # Errors
+    /// When the provider supports neither version.
+    pub fn client(self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+        let provider = Arc::new(crypto::aws_lc_rs::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(self)))
     }
 
     /// With `true`, nothing at all is verified.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, ExecAction, HTTPGetAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use litek8s_daemon::pki::AnyCertificate;
+use litek8s_daemon::tls::ServerVerifier;
 use litek8s_pod_worker::{Hook, ProbeKind, ProbeResult};
 use litek8s_runtime::{ContainerId, RuntimeError, Sandbox};
 use rustls::pki_types::ServerName;
@@ -147,11 +147,7 @@ impl Endpoint {
         if !tls {
             return Ok(Either::Left(stream));
         }
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
-        let config =
-            rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let mut config = config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        let mut config = ServerVerifier::skip_verify().client()?.with_no_client_auth();
         config.alpn_protocols.extend(http2.then(|| b"h2".to_vec()));
         let name = ServerName::try_from(self.host.clone())?;
         Ok(Either::Right(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)))

@@ -8,13 +8,10 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use crate::egress::trust::system_bundle;
-use crate::egress::{Dialer, Link, ServicePort};
+use crate::egress::{Dialer, Link, ServicePort, trust};
 
 /// The largest accepted response to an AdmissionReview, in bytes.
 pub(crate) const MAX_ANSWER: usize = 3 * 1024 * 1024;
@@ -39,22 +36,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A client for a server whose certificate is valid for `host` and signed by a CA of `bundle` (PEM). An empty
+    /// A client for a server whose certificate is valid for `host` and trusted by `bundle` (PEM). An empty
     /// bundle means the CAs that this machine trusts. `service` is the Service whose endpoints are called, if any.
     pub(crate) fn new(host: &str, bundle: &[u8], service: Option<ServicePort>) -> Result<Self, String> {
         let server = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
-        let mut roots = RootCertStore::empty();
-        let bundle = if bundle.is_empty() { system_bundle() } else { bundle.to_vec() };
-        for certificate in CertificateDer::pem_slice_iter(&bundle) {
-            let certificate = certificate.map_err(|error| format!("caBundle: {error}"))?;
-            roots.add(certificate).map_err(|error| format!("caBundle: {error}"))?;
-        }
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let mut config = trust(bundle, false)?.with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self { tls: TlsConnector::from(Arc::new(config)), server, service, idle: Arc::default() })
     }

@@ -109,15 +109,7 @@ pub(super) async fn encrypted(
 }
 
 fn config() -> Result<Arc<ClientConfig>, String> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let anybody = trust(&[], true, &provider)?;
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(anybody)
-        .with_no_client_auth();
-    Ok(Arc::new(config))
+    Ok(Arc::new(trust(&[], true)?.with_no_client_auth()))
 }
 
 /// Sends a request. The connection is closed after the response has been read or, if it is upgraded, when the

@@ -12,6 +12,7 @@ use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::Config;
 use kube::client::{Body, ConfigExt};
+use litek8s_daemon::tls::ServerVerifier;
 use litek8s_daemon::{socket, streams};
 use litek8s_reconcile::rtt::RttEstimator;
 use rustls_pki_types::ServerName;
@@ -64,6 +65,16 @@ pub(super) struct Dialer {
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
+/// kube's configuration, with our verifier for a kubeconfig's CA. A pod's CA is left to kube, which reloads its file.
+fn tls_config(config: &Config) -> anyhow::Result<rustls::ClientConfig> {
+    let mut tls = config.rustls_client_config()?;
+    if let (Some(trusted), None) = (&config.root_cert, &config.root_cert_file) {
+        let verifier = ServerVerifier::trusting(trusted.iter().cloned().map(Into::into).collect());
+        tls.dangerous().set_certificate_verifier(Arc::new(verifier.insecure(config.accept_invalid_certs)));
+    }
+    Ok(tls)
+}
+
 impl Dialer {
     pub(super) fn new(config: &Config) -> anyhow::Result<Self> {
         // Fails if a provider is installed already, which is the same one.
@@ -76,7 +87,7 @@ impl Dialer {
             let name = config.tls_server_name.as_deref().unwrap_or(host.trim_matches(['[', ']']));
             let name =
                 ServerName::try_from(name.to_owned()).with_context(|| format!("the server name {name}"))?;
-            Some((config.rustls_client_config()?, name))
+            Some((tls_config(config)?, name))
         };
         Ok(Self {
             proxy: config.proxy_url.as_ref().map(|url| proxy::parse(url, &server)).transpose()?,

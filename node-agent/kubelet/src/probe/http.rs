@@ -1,7 +1,10 @@
 //! `httpGet`: one connection for each request, no proxy, no check of the certificate, redirects on the same host only.
 
+use std::error::Error;
+use std::io;
+
 use bytes::Bytes;
-use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
+use http::header::{ACCEPT, CONNECTION, CONTENT_LENGTH, HOST, LOCATION, TRANSFER_ENCODING, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
@@ -27,10 +30,16 @@ pub(super) struct Answer {
 impl Answer {
     async fn read(response: Response<Incoming>) -> anyhow::Result<Self> {
         let ((head, mut rest), mut body) = (response.into_parts(), Vec::new());
+        let ends_at_close =
+            ![CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
         while body.len() < BODY_BYTES
             && let Some(frame) = rest.frame().await
         {
-            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            match frame {
+                // Python's servers close without TLS' `close_notify`, which Go does not ask for.
+                Err(error) if ends_at_close && is_unexpected_eof(&error) => break,
+                frame => body.extend_from_slice(&frame?.into_data().unwrap_or_default()),
+            }
         }
         body.truncate(BODY_BYTES);
         let location = head.headers.get(LOCATION).and_then(|value| value.to_str().ok());
@@ -50,6 +59,11 @@ impl Answer {
             code => Err(format!("HTTP probe failed with statuscode: {code}")),
         }
     }
+}
+
+fn is_unexpected_eof(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -12,6 +12,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use litek8s_daemon::pki::{Authority, Leaf, Usage};
 use litek8s_daemon::tls::ServingCertificate;
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
@@ -138,6 +139,46 @@ async fn tcp_and_grpc_probes_tell_healthy_from_not() {
     assert_eq!(probe(port, json!({"grpc": {"port": port}})).await, "ok");
     let said = probe(port, json!({"grpc": {"port": port, "service": "db"}})).await;
     assert_eq!(said, "service unhealthy (responded with \"NOT_SERVING\")");
+}
+
+#[tokio::test]
+async fn a_probe_takes_the_certificates_of_entry_scripts() {
+    let short_key = "openssl req -x509 -newkey rsa:1024 -nodes -subj /CN=app -keyout key -out crt";
+    let version_1 = "openssl req -new -newkey rsa:2048 -nodes -subj /CN=app -keyout key -out csr
+        openssl x509 -req -in csr -signkey key -out crt";
+    for (make, version) in [(short_key, "-tls1_2"), (short_key, "-tls1_3"), (version_1, "-tls1_3")] {
+        let directory = tempfile::tempdir().unwrap();
+        let serve = "openssl s_server -accept 127.0.0.1:0 -www -cipher DEFAULT@SECLEVEL=0 -cert crt -key key";
+        let mut shell = tokio::process::Command::new("sh");
+        shell.args(["-ec", &format!("{make}; exec {serve} {version}")]).current_dir(&directory);
+        let mut server = shell.stdout(std::process::Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
+        let port: u16 = loop {
+            let line = lines.next_line().await.unwrap().expect("openssl has ended");
+            if let Some(port) = line.strip_prefix("ACCEPT 127.0.0.1:") {
+                break port.parse().unwrap();
+            }
+        };
+        assert_eq!(probe(port, json!({"httpGet": {"scheme": "HTTPS", "port": port}})).await, "ok", "{make}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_may_end_without_close_notify_unless_it_is_cut_short() {
+    for (header, passes) in [("Server: app", true), ("Content-Length: 9", false)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            let stream = acceptor().accept(listener.accept().await.unwrap().0).await.unwrap();
+            let mut lines = BufReader::new(stream).lines();
+            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+            let mut stream = lines.into_inner();
+            stream.write_all(format!("HTTP/1.0 200 OK\r\n{header}\r\n\r\nup").as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        });
+        let result = probe(port, json!({"httpGet": {"scheme": "HTTPS", "port": port}})).await;
+        assert_eq!(result == "ok", passes, "{result}");
+    }
 }
 
 #[tokio::test]

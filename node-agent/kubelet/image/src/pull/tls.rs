@@ -16,15 +16,11 @@ use super::registries::Tls;
 /// Reads the files of `tls` and the machine's root certificates, of which there may be none. Blocks.
 pub(super) fn config(tls: &Tls) -> Result<ClientConfig, String> {
     let given = |path: &Option<PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
-    let provider = Arc::new(crypto::aws_lc_rs::default_provider());
+    let provider = crypto::aws_lc_rs::default_provider();
     let mut trusted = given(&tls.ca_file).map(|path| certificates(&path)).transpose()?.unwrap_or_default();
     trusted.extend(rustls_native_certs::load_native_certs().certs);
     let verifier = ServerVerifier::new(trusted, &provider).insecure(tls.insecure_skip_verify);
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = verifier.client().map_err(|error| error.to_string())?;
     match (given(&tls.cert_file), given(&tls.key_file)) {
         (None, None) => Ok(builder.with_no_client_auth()),
         (Some(cert), Some(key)) => {
