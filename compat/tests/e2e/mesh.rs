@@ -174,6 +174,16 @@ async fn nodes_reach_each_others_pods_directly_or_through_a_relay() -> Result<()
     })?;
     eventually("packets", || mesh.ping(1, 2, AGAIN))?;
 
+    // A report from the time of the cut is stored late, as when it has waited in a connection of a silent line.
+    let late =
+        r#"litek8s.dev/wireguard-peers={"node-2":{"state":"unreachable"},"node-3":{"state":"direct"}}"#;
+    mesh.cluster.kubectl.ok(&["annotate", "--overwrite", "node", "node-1", late])?;
+    within(MOST_MENDED, "the agent to correct it", || {
+        mesh.expect(1, 2, "direct")?;
+        mesh.expect(2, 1, "direct")
+    })?;
+    eventually("packets", || mesh.ping(1, 2, AGAIN))?;
+
     // Without its agent a node keeps communicating, and the other nodes notice no failure.
     let pings = [Pings::start(&mesh, 1, 2)?, Pings::start(&mesh, 2, 1)?];
     for bare in [false, true] {

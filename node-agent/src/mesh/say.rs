@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, Resource};
+use kube::{Api, Resource, ResourceExt};
 use litek8s_client::{Client, Condition, ConditionStatus, EventType, FIELD_MANAGER, NodeStatusPart, Session};
 use litek8s_crds::{NatClass, names};
 use litek8s_plan::mesh::LEAST_IPV4_MTU;
@@ -17,6 +17,8 @@ use tokio::sync::watch;
 /// The pause after a failed write, and the time limit of one write.
 const RETRY: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long the watch has to show a write, before other annotations in the Node count as wrong.
+const RESYNC_DELAY: Duration = Duration::from_secs(2);
 /// The standard Node condition that says whether the pod network works.
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 /// How many peers a condition names.
@@ -105,6 +107,15 @@ impl Says {
         before.as_ref() != self.conditions.get(type_)
     }
 
+    /// The annotations that are not the `written` ones, or not those of the `observed` Node.
+    fn outdated(&self, written: &Self, observed: Option<&Node>) -> BTreeMap<&str, &String> {
+        let is_outdated = |&(name, text): &(&str, &String)| {
+            written.annotations.get(name) != Some(text)
+                || observed.is_some_and(|node| node.annotations().get(name) != Some(text))
+        };
+        self.annotations.iter().map(|(name, text)| (*name, text)).filter(is_outdated).collect()
+    }
+
     fn set(&mut self, type_: &'static str, status: ConditionStatus, reason: &str, message: String) {
         self.conditions.insert(type_, Condition::new(type_, status, reason, message));
     }
@@ -117,9 +128,11 @@ fn list(peers: &[impl Borrow<str>]) -> String {
 
 /// Writes every change to the Node object at once, and repeats failed writes. The conditions follow the annotations,
 /// through the writer of the Node's status.
+///
+/// A write that has timed out may still be stored when the line returns, even after a later one. So the Node is watched.
 pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Receiver<Says>) {
     let nodes = Api::<Node>::all(session.kube());
-    let mut written = Says::default();
+    let (mut written, mut node) = (Says::default(), client.node());
     let mut failing = false;
     loop {
         let wanted = says.borrow_and_update().clone();
@@ -127,7 +140,8 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
             client.node_status().refresh();
             written = Says { forgotten: wanted.forgotten, ..Says::default() };
         }
-        match tokio::time::timeout(PATIENCE, write(&nodes, client.node_name(), &written, &wanted)).await {
+        let outdated = wanted.outdated(&written, node.borrow().as_deref());
+        match tokio::time::timeout(PATIENCE, write(&nodes, client.node_name(), outdated)).await {
             Ok(Ok(())) => {
                 if !wanted.conditions.is_empty() {
                     let conditions = wanted.conditions.values().cloned().collect();
@@ -138,11 +152,17 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
                 record_unavailable(client, &written, &wanted);
                 written = wanted;
                 failing = false;
-                if says.changed().await.is_err() {
-                    return std::future::pending().await;
+                let diverged = async {
+                    drop(node.wait_for(|node| !written.outdated(&written, node.as_deref()).is_empty()).await);
+                    tokio::time::sleep(RESYNC_DELAY).await;
+                };
+                tokio::select! {
+                    Ok(()) = says.changed() => {}
+                    () = diverged => {}
                 }
             }
             failed => {
+                written.annotations.clear();
                 let error = match failed {
                     Ok(Err(error)) => error.to_string(),
                     _ => "no answer in time".to_owned(),
@@ -169,12 +189,8 @@ fn record_unavailable(client: &Client, before: &Says, now: &Says) {
     }
 }
 
-async fn write(nodes: &Api<Node>, name: &str, written: &Says, wanted: &Says) -> kube::Result<()> {
+async fn write(nodes: &Api<Node>, name: &str, annotations: BTreeMap<&str, &String>) -> kube::Result<()> {
     let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-    let mut annotations: BTreeMap<&str, Option<&String>> =
-        written.annotations.keys().map(|name| (*name, None)).collect();
-    annotations.extend(wanted.annotations.iter().map(|(name, text)| (*name, Some(text))));
-    annotations.retain(|name, text| written.annotations.get(name) != *text);
     if !annotations.is_empty() {
         let body = json!({"metadata": {"annotations": annotations}});
         nodes.patch_metadata(name, &params, &Patch::Merge(&body)).await?;
