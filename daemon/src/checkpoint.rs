@@ -80,7 +80,8 @@ impl Checkpoint {
     pub fn load<T: DeserializeOwned>(&self) -> Result<Option<T>, LoadError> {
         let read = || {
             let Some(json) = journal::read_last(&self.path)? else { return Ok(None) };
-            let value = serde_json::from_slice(&json)?;
+            // As text, it goes through the decoders that `litek8s-codec` has compiled.
+            let value = serde_json::from_str(str::from_utf8(&json).map_err(io::Error::other)?)?;
             if let Some(max_downtime) = self.max_downtime {
                 expiry::check(&self.path, max_downtime)?;
             }

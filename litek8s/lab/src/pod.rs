@@ -13,6 +13,7 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::core::PartialObjectMeta;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::watch_object;
 use kube::{Api, Client, ResourceExt};
@@ -206,7 +207,9 @@ fn code(ended: ExitStatus) -> i32 {
 
 /// Waits until the Pod is deleted. While the API is unreachable, it counts as existing.
 async fn deleted(pods: &Api<Pod>, name: &str) {
-    let mut seen = std::pin::pin!(watch_object(pods.clone(), name).default_backoff());
+    let namespace = pods.namespace().unwrap_or_default();
+    let metadata = Api::<PartialObjectMeta<Pod>>::namespaced(pods.clone().into_client(), namespace);
+    let mut seen = std::pin::pin!(watch_object(metadata, name).default_backoff());
     while let Some(pod) = seen.next().await {
         if pod.is_ok_and(|pod| pod.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some())) {
             return;
