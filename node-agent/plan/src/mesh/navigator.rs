@@ -3,6 +3,7 @@
 //! agent's own Node. The simulation runs the same code.
 
 mod isolation;
+mod punching;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ use super::diff::ObservedDevice;
 use super::facts::{MeshFacts, MeshNode, Own};
 use super::fallback::Fallback;
 use super::path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
-use super::punch::{PunchEffect, PunchFacts, Puncher};
+use super::punch::Puncher;
 use super::{LEAST_MTU, pod_side, probe_address};
 use crate::{Family, PeerKey};
 use isolation::Isolation;
@@ -70,7 +71,7 @@ pub enum MeshTask {
         /// The local port.
         port: u16,
     },
-    /// Send openers, as described at [`PunchEffect::Open`].
+    /// Send openers, as described at [`PunchEffect::Open`](super::PunchEffect::Open).
     Open {
         /// The peer.
         peer: String,
@@ -79,7 +80,7 @@ pub enum MeshTask {
         /// The destination.
         to: SocketAddr,
     },
-    /// Send packets to random ports, as [`PunchEffect::Spray`].
+    /// Send packets to random ports, as [`PunchEffect::Spray`](super::PunchEffect::Spray).
     Spray {
         /// The peer.
         peer: String,
@@ -330,25 +331,6 @@ impl Navigator {
         }
     }
 
-    /// Records from which address and port others see packets of a local port.
-    pub fn mapped(&mut self, peer: &str, port: u16, at: SocketAddr) {
-        if let Some(pair) = self.pairs.get_mut(peer) {
-            pair.puncher.mapped(port, at);
-        }
-    }
-
-    /// Records that one of the packets which a peer sent to many ports has arrived at `port`.
-    pub fn hit(&mut self, now: u64, peer: &str, port: u16) -> Vec<MeshTask> {
-        let mut tasks = Vec::new();
-        if let Some(facts) = self.punch_facts(peer)
-            && let Some(pair) = self.pairs.get_mut(peer)
-        {
-            let effects = pair.puncher.hit(port, &facts);
-            self.punch(now, peer, effects, &mut tasks);
-        }
-        tasks
-    }
-
     /// Returns what has to be sent now. `device` is the current state of the WireGuard device.
     pub fn poll(&mut self, now: u64, device: &ObservedDevice) -> Vec<MeshTask> {
         let mut tasks = Vec::new();
@@ -409,73 +391,6 @@ impl Navigator {
         tasks
     }
 
-    /// The facts for an attempt. Another node's report is checked for plausibility, so that it cannot make this node
-    /// send packets to arbitrary addresses.
-    fn punch_facts(&self, peer: &str) -> Option<PunchFacts> {
-        let (pair, member) = (self.pairs.get(peer)?, self.members.get(peer)?);
-        // Port 0 means that the port is unknown.
-        let usable = |at: &SocketAddr| self.around.usable(SocketAddr::new(at.ip(), at.port().max(1)));
-        let theirs = member.punches.of(&self.own.name);
-        let theirs = theirs.map(|theirs| Punch { at: theirs.at.filter(usable), ..theirs.clone() });
-        // On a common LAN no attempt is needed. It would replace the endpoint that works as soon as the LAN does.
-        let beside = self.around.beside(&member.node.candidates);
-        Some(PunchFacts {
-            leads: self.own.name.as_str() < peer,
-            own: self.nat,
-            other: if beside { NatClass::Open } else { member.nat },
-            direct: pair.path.state() == PathState::Direct,
-            theirs,
-        })
-    }
-
-    /// The ports for the filter that rewrites them. If several peers share an address and their ports are unknown, each
-    /// is matched by the port at which it was found.
-    fn rewritten(&self) -> BTreeMap<SocketAddr, u16> {
-        let all = || self.pairs.values().filter_map(|pair| Some((pair, pair.rewritten?)));
-        let exact = |(pair, (at, port)): (&Pair, (SocketAddr, u16))| {
-            let shared = all().filter(|(_, (other, _))| *other == at).count() > 1;
-            let found =
-                pair.path.endpoint().filter(|found| found.ip() == at.ip() && at.port() == 0 && shared);
-            (found.unwrap_or(at), port)
-        };
-        all().map(exact).collect()
-    }
-
-    fn punch(&mut self, now: u64, peer: &str, effects: Vec<PunchEffect>, tasks: &mut Vec<MeshTask>) {
-        let at = self.punch_facts(peer).and_then(|facts| facts.theirs?.at);
-        let (Some(pair), Some(member)) = (self.pairs.get_mut(peer), self.members.get(peer)) else { return };
-        let other = member.nat;
-        for effect in effects {
-            match effect {
-                PunchEffect::Hush(on) => {
-                    pair.path.on(now, PathEvent::Hush(on));
-                    self.changed |= pair.hushed != on;
-                    pair.hushed = on;
-                }
-                PunchEffect::Aim(at) => {
-                    self.changed = true;
-                    self.aims.insert(peer.to_owned(), at);
-                }
-                PunchEffect::Discover { port } => {
-                    tasks.push(MeshTask::Discover { peer: peer.to_owned(), port });
-                }
-                PunchEffect::Open { ports, to } => {
-                    tasks.push(MeshTask::Open { peer: peer.to_owned(), ports, to });
-                }
-                PunchEffect::Spray { from, to, count } => {
-                    tasks.push(MeshTask::Spray { peer: peer.to_owned(), from, to, count });
-                }
-                PunchEffect::Rewrite(port) => {
-                    self.changed = true;
-                    // Packets from behind a hard NAT come from a port that is unknown in advance.
-                    let with =
-                        at.map(|at| if other == NatClass::Hard { SocketAddr::new(at.ip(), 0) } else { at });
-                    pair.rewritten = with.zip(port);
-                }
-            }
-        }
-    }
-
     /// When to call [`poll`](Self::poll) next; `None` without peers.
     pub fn wake(&self, now: u64) -> Option<u64> {
         let wake = |pair: &Pair| {
@@ -519,21 +434,6 @@ impl Navigator {
     /// The state of the direct path to each peer, for the annotation of the own Node.
     pub fn reports(&self) -> PeerReports {
         PeerReports::new(self.pairs.iter().map(|(name, pair)| (name.clone(), pair.path.report())).collect())
-    }
-
-    /// The ports that replace WireGuard's for some peers. They have to be saved: if the next agent does not know them,
-    /// the sessions with these peers end.
-    pub fn punched(&self) -> Rewritten {
-        // Until all peers are known, also keep the saved ports of peers that are not listed yet.
-        let unknown = self.punched.clone().into_iter().filter(|_| !self.listed);
-        let known = self.pairs.iter().filter_map(|(name, pair)| Some((name.clone(), pair.rewritten?)));
-        unknown.chain(known).collect()
-    }
-
-    /// The state of this node's attempts at hole punching, for the annotation of the own Node.
-    pub fn punches(&self) -> Punches {
-        let said = |(name, pair): (&String, &Pair)| Some((name.clone(), pair.puncher.said()?));
-        Punches::new(self.pairs.iter().filter_map(said).collect())
     }
 
     /// The nodes that can report how they see this one, and where to ask them: those with a working direct path through

@@ -7,6 +7,8 @@
 //! within about two seconds on a fast line. A path that fails repeatedly within a short time needs more consecutive
 //! answers each time before it is used again, so traffic of a lossy path settles on a relay.
 
+mod relay;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,14 +55,6 @@ const FALLEN: u64 = 10_000;
 const OPENED: u64 = 5000;
 /// How long the endpoint stays unchanged after a packet from the peer arrived.
 const HEARD: u64 = 5000;
-/// How long losses are ignored after a change of the route, because the other end learns of it slightly later.
-const RELAY_GRACE: u64 = 3000;
-/// The number of consecutive losses after which a relay has failed.
-const RELAY_LOSSES: u32 = 4;
-/// How long a failed relay is reported.
-const BLAMED: u64 = 60_000;
-/// The maximum number of failed relays that are reported per peer.
-const MOST_BLAMED: usize = 8;
 
 /// The two paths to a peer that are probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -457,15 +451,6 @@ impl Path {
         }
     }
 
-    fn relay_interval(&self) -> u64 {
-        if (1..RELAY_LOSSES).contains(&self.pods.losses()) { 0 } else { INTERVAL }
-    }
-
-    /// Whether one end reaches no relay. Losses are no relay's fault then.
-    fn lacks_relay(&self) -> bool {
-        self.told.0 == Route::Unreachable || self.context.relays_down
-    }
-
     fn answered(&mut self, now: u64, sequence: u64) {
         if self.fits.0.answered(sequence) || self.fits.1.answered(sequence) {
             return;
@@ -540,46 +525,6 @@ impl Path {
         let every = if self.direct.has_answered() { SLOW_ROUND_EVERY.1 } else { SLOW_ROUND_EVERY.0 };
         let slow = !self.context.works && self.rounds % every == every - 1;
         covering(self.line_rtt()).max(if slow { SLOW_TRIAL } else { TRIAL })
-    }
-
-    /// Selects the route: the controller's, or the standby relay while only the controller's relay fails. The other end
-    /// sees the same losses and switches too. If both relays fail, both ends return to the controller's route.
-    fn take_way(&mut self, now: u64) {
-        if self.lacks_relay() {
-            self.blamed.clear();
-        }
-        let way = match &self.told {
-            (Route::Via(relay), Some(standby))
-                if self.blamed.contains_key(relay) && !self.blamed.contains_key(standby) =>
-            {
-                // Report the failure for as long as the standby relay is used, so that the controller sees it even
-                // after an outage of the API.
-                self.blamed.insert(relay.clone(), now + BLAMED);
-                Route::Via(standby.clone())
-            }
-            (told, _) => told.clone(),
-        };
-        let way = self.fallback.clone().unwrap_or(way);
-        if way != self.route.0 {
-            self.route = (way, now);
-            (self.pods, self.fits.1) = (Pulse::default(), Fit::default());
-        }
-    }
-
-    fn poll_relay(&mut self, now: u64) -> Vec<PathEffect> {
-        let Route::Via(relay) = &self.route.0 else { return Vec::new() };
-        let silent = self.pods.expire(now) && self.pods.losses() >= RELAY_LOSSES && self.fallback.is_none();
-        let settled = now >= self.route.1 + RELAY_GRACE + 2 * self.line_rtt();
-        if silent && settled && self.blamed.len() < MOST_BLAMED {
-            self.blamed.insert(relay.clone(), now + BLAMED);
-        }
-        let mut effects =
-            search(ProbeWay::Pods, now, true, &mut self.pods, &mut self.fits.1, &mut self.sequence);
-        if let Some(full) = self.pods.send(now, self.relay_interval(), &mut self.sequence) {
-            let size = if full { self.fits.1.size } else { 0 };
-            effects.push(PathEffect::Probe { way: ProbeWay::Pods, sequence: self.sequence, size });
-        }
-        effects
     }
 }
 
