@@ -6,25 +6,26 @@
 
 mod advertise;
 mod contested;
+mod events;
 mod forgetting;
+mod lingering;
 mod moves;
 mod offline;
 mod pass;
 mod report;
 mod survey;
 
+pub(crate) use events::Event;
 pub(crate) use pass::find_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::Slot;
-use litek8s_crds::extended::{VipGateway, VipNetwork};
-use litek8s_crds::{VipAddress, VipConfig, VipGuard, VipPlacement, VipRoute};
+use litek8s_crds::VipAddress;
 use litek8s_daemon::backoff::{Backoff, Exponential};
 use litek8s_kernel::{Kernel, Monitor, Notice};
 use litek8s_plan::{Desired, Mac, Overlap, Tunnel, parting};
@@ -34,11 +35,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::change::Change;
 use crate::client_gateways::{ClientGateways, Reports};
 use crate::vip::bgp::Bgp;
-use crate::vip::connectivity::Round;
-use crate::vip::contest::{Contests, Place};
+use crate::vip::contest::Contests;
 use crate::vip::detect::{Ours, Questions};
 use crate::vip::egress;
 use crate::vip::election::Election;
@@ -46,14 +45,14 @@ use crate::vip::filters::FilterState;
 use crate::vip::fitness::Says;
 use crate::vip::gateways::{Question, Ways};
 use crate::vip::handover::Handover;
-use crate::vip::index::{Index, Seen};
+use crate::vip::index::Index;
 use crate::vip::ledger::Ledger;
 use crate::vip::metrics::AgentMetrics;
 use crate::vip::rounds;
-use crate::vip::routers::{RouterStates, Routers};
+use crate::vip::routers::Routers;
 use crate::vip::session::StatusPatch;
 use crate::vip::state::{Saved, State};
-use crate::vip::vips;
+use events::SETTLE_MOVES;
 use forgetting::Forgetting;
 
 /// The interval of full comparisons, for changes that no event reported. The addresses' lifetime is three times as
@@ -65,71 +64,14 @@ const ASLEEP: Duration = Duration::from_secs(40);
 /// How often the WireGuard interfaces that lead to gateway pods are polled: the kernel sends no notification when their
 /// owner changes them.
 const LOOK_AT_TUNNELS: Duration = Duration::from_secs(1);
-/// How long to wait for further changes of objects before a pass.
-const SETTLE_OBJECTS: Duration = Duration::from_millis(60);
-/// The same for a VipAddress that is new, or that another node waits for: the VIP is interrupted in the meantime.
-const SETTLE_MOVES: Duration = Duration::from_millis(5);
-/// The same for a change of the VIPs that this node may take over, which is only saved.
-const SETTLE_STANDBY: Duration = Duration::from_millis(250);
 /// How long to wait for further changes of the kernel. It doubles while another program keeps reverting ours.
 const SETTLE_KERNEL: Duration = Duration::from_millis(20);
 const SETTLE_KERNEL_MOST: Duration = Duration::from_secs(5);
-/// How long a VIP stays in place after its VipAddress was deleted, when no other node waits for it. A VipAddress that
-/// is replaced is first deleted and then created, and its connections survive that.
-const LINGER: Duration = Duration::from_secs(1);
-/// The same for a shared VIP. The controller leaves that annotation only on a VipAddress that it replaces.
-const LINGER_SHARED: Duration = Duration::from_secs(15);
 /// How long neighbours may keep sending packets here after a VIP left. Its next holder repeats its announcement in that
 /// time.
 pub(crate) const SILENT: Duration = Duration::from_secs(2);
 /// The pause after a failed pass. It doubles up to the interval of full comparisons.
 const RETRY: Duration = Duration::from_millis(250);
-
-/// The events that the owner task receives.
-#[derive(Debug)]
-pub(crate) enum Event {
-    /// A change of any VipAddresses, and the part of it that concerns this node's own.
-    Address {
-        all: Change<Arc<VipPlacement>>,
-        own: Option<Box<Change<VipAddress>>>,
-    },
-    Network(Change<VipNetwork>),
-    Config(Change<VipConfig>),
-    Node(Change<Seen>),
-    Gateway(Change<VipGateway>),
-    Route(Change<VipRoute>),
-    /// The state of the gateways that select their clients.
-    ClientReports(Reports),
-    Guard(Change<VipGuard>),
-    /// A change of the pods that are guarded ahead of the VipGuard, and who waits until the kernel has it.
-    Egress(egress::Update, Option<oneshot::Sender<()>>),
-    /// The addresses of the API server.
-    ApiServers(BTreeSet<IpAddr>),
-    /// The API has not answered since that time.
-    Silent(Instant),
-    /// Neither the API nor any monitored host answers: other nodes may have taken over our addresses.
-    CutOff,
-    /// Another node is releasing an address, or is about to. `mac` is its hardware address, and `comes` names the
-    /// VipNetwork if the address moves to this node.
-    Leaves {
-        address: IpAddr,
-        mac: Option<Mac>,
-        comes: Option<String>,
-    },
-    /// The first question for these addresses was sent at that time, or failed.
-    Asked(BTreeSet<IpAddr>, Instant),
-    /// Another host claims an address of this node.
-    Claimed(Place, Mac),
-    /// A round of the election's probes has ended.
-    Round(Round),
-    Reachability(Reachability),
-    /// The node's own addresses have changed.
-    OwnAddresses(Vec<IpAddr>),
-    /// Which routers of VipNetworks answer.
-    Routers(RouterStates),
-    /// The status patch of this VIP failed.
-    Unpatched(String),
-}
 
 /// The owner's state and its connections to the other tasks.
 pub(crate) struct Owner {
@@ -371,134 +313,6 @@ impl Owner {
                 tracing::warn!(%error, "failed to extend the VIPs' lifetimes; they may expire before the next agent starts")
             }
         }
-    }
-
-    /// Applies an event, and returns how long to wait for further ones before the next pass.
-    fn hear(&mut self, event: Event) -> Duration {
-        match event {
-            Event::Address { all, own } => {
-                self.record_former_holders(&all);
-                let has_moved = self.end_lingering(&all);
-                let is_successor = self.index.placement(all);
-                let Some(change) = own else {
-                    return match (self.election.takeovers().next(), is_successor) {
-                        (Some(_), _) => SETTLE_MOVES,
-                        (None, _) if has_moved => SETTLE_MOVES,
-                        (None, true) => SETTLE_STANDBY,
-                        (None, false) => FULL_PASS,
-                    };
-                };
-                let moves = match &*change {
-                    Change::Apply(address) => {
-                        vips::waits(address) || !self.index.knows(&vips::key_of(address))
-                    }
-                    Change::Reset(_) | Change::Delete(_) => false,
-                };
-                if matches!(&*change, Change::Reset(_)) {
-                    (self.memory.suspect, self.memory.asleep) = (false, false);
-                    if self.memory.silent.take().is_some() {
-                        // Other nodes may have held the VIPs during the silence, so they are announced again.
-                        self.memory.announced.clear();
-                    }
-                }
-                if self.lingers(&change) {
-                    return LINGER;
-                }
-                self.index.address(*change);
-                if moves {
-                    return SETTLE_MOVES;
-                }
-            }
-            Event::Network(change) => self.index.network(change),
-            Event::Config(change) => self.index.config(change),
-            Event::Node(change) => self.index.node(change),
-            Event::Gateway(change) => self.index.gateway(change),
-            Event::Route(change) => self.index.route(change),
-            Event::ClientReports(reports) => self.memory.client_reports = reports,
-            Event::Guard(change) => {
-                self.index.guard(change);
-                // The pod may already be sending.
-                return SETTLE_MOVES;
-            }
-            Event::Egress(update, admission) => {
-                self.index.starting(update);
-                if let Some(admission) = admission {
-                    self.memory.admissions.retain(|waiting| !waiting.is_closed());
-                    self.memory.admissions.push(admission);
-                    return SETTLE_MOVES;
-                }
-            }
-            Event::ApiServers(found) => self.index.api_servers(found),
-            Event::Silent(since) => self.memory.silent = Some(since),
-            Event::CutOff => self.memory.suspect = true,
-            Event::Leaves { address, mac, comes } => {
-                let soon = comes.is_some();
-                self.memory.contests.leaves(address, mac, comes, Instant::now());
-                // The network is asked about the address while the other node still serves it.
-                if soon {
-                    return SETTLE_MOVES;
-                }
-            }
-            Event::Asked(addresses, at) => {
-                return self.memory.contests.sent(&addresses, at).saturating_duration_since(Instant::now());
-            }
-            Event::Claimed(place, mac) => {
-                self.memory.contests.claimed(place, mac, Instant::now());
-                self.yield_claimed(place.1, mac);
-                return SETTLE_MOVES;
-            }
-            Event::Round(round) => {
-                return if self.receive_round(&round) { Duration::ZERO } else { FULL_PASS };
-            }
-            Event::Reachability(view) => self.receive_reachability(view),
-            Event::OwnAddresses(own) => self.index.set_own(own),
-            Event::Routers(states) => self.memory.survey.routers = states,
-            Event::Unpatched(vip) => {
-                self.memory.sent.remove(&vip);
-                let now = Instant::now();
-                self.memory.unpatched.note(&vip, false, now.into_std());
-                return self.memory.unpatched.wait(now.into_std()).unwrap_or(RETRY);
-            }
-        }
-        SETTLE_OBJECTS
-    }
-
-    /// Whether the change is a deletion that a new VipAddress may follow. Such a new one replaces the lingering one.
-    fn lingers(&mut self, change: &Change<VipAddress>) -> bool {
-        match change {
-            Change::Reset(_) => self.memory.lingering.clear(),
-            Change::Apply(new) => {
-                let (name, cidr) = (vips::key_of(new), &new.spec.virtual_cidr);
-                let replaced = |key: &String, (old, _): &mut (VipAddress, Instant)| {
-                    *key == name || old.spec.virtual_cidr == *cidr
-                };
-                for (_, (old, _)) in self.memory.lingering.extract_if(.., replaced) {
-                    if old.is_shareable()
-                        && let Ok(vip) = vips::read(&old)
-                    {
-                        self.election.carry_over(vip, Instant::now());
-                    }
-                    self.index.address(Change::Delete(old));
-                }
-            }
-            Change::Delete(address) => {
-                let key = vips::key_of(address);
-                if self.index.knows(&key) {
-                    let time = if address.is_shareable() { LINGER_SHARED } else { LINGER };
-                    self.memory.lingering.insert(key, (address.clone(), Instant::now() + time));
-                    return true;
-                }
-            }
-        }
-        false
-    }
-
-    /// Releases the VIPs whose lingering time is over, and returns the time until the next one.
-    fn let_go(&mut self, now: Instant) -> Option<Duration> {
-        let due = |_: &String, (_, until): &mut (VipAddress, Instant)| *until <= now;
-        let over: Vec<_> = self.memory.lingering.extract_if(.., due).collect();
-        over.into_iter().for_each(|(_, (address, _))| self.index.address(Change::Delete(address)));
-        self.memory.lingering.values().map(|(_, until)| *until - now).min()
     }
 
     /// The time until the neighbours of a VIP that left have learned its new location.

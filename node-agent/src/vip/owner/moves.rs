@@ -30,22 +30,6 @@ impl Owner {
         }
     }
 
-    /// Ends the wait for a deleted VipAddress to be replaced here, if the change gives its address to another node of the
-    /// link. Returns whether it does.
-    pub(super) fn end_lingering(&mut self, change: &Change<Arc<VipPlacement>>) -> bool {
-        let Change::Apply(new) = change else { return false };
-        let mut lingering = self.memory.lingering.values_mut();
-        let Some((old, until)) = lingering.find(|(old, _)| old.spec.virtual_cidr == new.spec.virtual_cidr)
-        else {
-            return false;
-        };
-        let has_moved = old.spec.node != new.spec.node && vips::read(old).is_ok_and(|vip| !vip.is_routed());
-        if has_moved {
-            *until = Instant::now();
-        }
-        has_moved
-    }
-
     /// Comes before the plan is compared with the kernel.
     pub(super) async fn prepare_handover(&mut self, facts: &Facts, plan: &mut Plan, observed: &Observed) {
         let exclusive = self.election.candidates().filter(|one| !one.is_anycast()).map(|one| {
