@@ -5,7 +5,7 @@
 //! node that got the first. A TCP or SCTP connection that has been answered is never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use litek8s_kernel::{Connection, Review};
 
@@ -17,7 +17,22 @@ use crate::inputs::Protocol;
 pub(crate) struct FlowFilter {
     pub(crate) present: BTreeMap<Address, Arc<Frontend>>,
     /// The addresses whose frontend came, changed or went. Only their flows are judged.
-    pub(crate) changed: BTreeSet<Address>,
+    pub(crate) changed: Arc<ChangedAddresses>,
+}
+
+/// Shared with the ruleset, which removes an address that changes again while conntrack is read. A flow to an endpoint
+/// that was added meanwhile would look stale.
+#[derive(Debug)]
+pub(crate) struct ChangedAddresses(Mutex<BTreeSet<Address>>);
+
+impl ChangedAddresses {
+    pub(crate) fn new(addresses: BTreeSet<Address>) -> Self {
+        Self(Mutex::new(addresses))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<Address>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl FlowFilter {
@@ -39,7 +54,7 @@ impl FlowFilter {
         let candidates = [Some(exact), (flow.to_node && !ip.is_loopback()).then_some(of_node)];
         let mut changed = false;
         for address in candidates.into_iter().flatten() {
-            changed |= self.changed.contains(&address);
+            changed |= self.changed.lock().contains(&address);
             if let Some(frontend) = self
                 .present
                 .get(&address)

@@ -9,12 +9,12 @@ mod layout;
 mod preserved;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ipnet::IpNet;
 use litek8s_nft::{Change, Family, Table, diff};
 
-use crate::flows::FlowFilter;
+use crate::flows::{ChangedAddresses, FlowFilter};
 use crate::frontend::{Address, Compiled, Frontend};
 use crate::inputs::{Protocol, ServiceKey};
 use crate::topology::Kubelets;
@@ -45,6 +45,8 @@ pub(crate) struct Ruleset {
     revision: u32,
     /// The addresses whose flows may have become stale since they were last looked at.
     unswept: BTreeSet<Address>,
+    /// Those whose flows are being looked at.
+    sweeping: Weak<ChangedAddresses>,
     /// The bits of the conntrack mark that translated connections get.
     mark: Option<u32>,
 }
@@ -111,7 +113,8 @@ impl Ruleset {
                 self.count(winner.map(|winner| entry::of_frontend(winner)).unwrap_or_default(), step);
             }
             let is_degraded = before.iter().chain(&after).any(|frontend| frontend.is_degraded);
-            if address.protocol == Protocol::Udp || is_degraded {
+            let was_sweeping = self.sweeping.upgrade().is_some_and(|all| all.lock().remove(&address));
+            if address.protocol == Protocol::Udp || is_degraded || was_sweeping {
                 self.unswept.insert(address);
             }
         }
@@ -207,12 +210,14 @@ impl Ruleset {
         let protocols: BTreeSet<Protocol> = changed.iter().map(|address| address.protocol).collect();
         let winners = self.claims.iter().filter(|(address, _)| protocols.contains(&address.protocol));
         let winners = winners.filter_map(|(address, claims)| Some((*address, claims.first()?.clone())));
+        let changed = Arc::new(ChangedAddresses::new(changed));
+        self.sweeping = Arc::downgrade(&changed);
         Some(FlowFilter { present: winners.collect(), changed })
     }
 
     /// Takes back the result of [`Ruleset::take_flow_filter`], whose flows could not be deleted.
-    pub(crate) fn return_flow_filter(&mut self, filter: FlowFilter) {
-        self.unswept.extend(filter.changed);
+    pub(crate) fn return_flow_filter(&mut self, filter: &FlowFilter) {
+        self.unswept.append(&mut filter.changed.lock());
     }
 }
 

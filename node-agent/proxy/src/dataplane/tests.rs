@@ -153,6 +153,19 @@ async fn a_udp_flow_follows_the_endpoints() {
 }
 
 #[tokio::test]
+async fn a_late_sweep_keeps_the_flows_of_newer_rules() {
+    let network = Network::new();
+    let mut dataplane = start(&network);
+    apply(&mut dataplane, &[service("web", 1, &json!({}))]);
+    dataplane.index.apply(applied(&slice("web", "web", &[A])));
+    dataplane.reconcile().written.unwrap();
+    let late = dataplane.ruleset.take_flow_filter().unwrap();
+    apply(&mut dataplane, &[slice("web", "web", &[B])]);
+    assert_eq!(network.client.flow("10.43.0.1:80")(), "b 198.51.100.2");
+    assert_eq!(review_connections(&dataplane.netns, |flow| late.review(flow)).unwrap(), 0);
+}
+
+#[tokio::test]
 async fn flows_and_unanswered_connections_leave_an_unreachable_node() {
     let network = Network::new();
     let mut dataplane = start(&network);

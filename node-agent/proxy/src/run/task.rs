@@ -239,7 +239,7 @@ impl Task {
             Ok(count) => drop(self.metrics.stale_flows.inc_by(count.try_into().unwrap_or(u64::MAX))),
             Err(error) => {
                 tracing::warn!(%error, "failed to delete stale flows, retrying");
-                dataplane.ruleset.return_flow_filter(filter);
+                dataplane.ruleset.return_flow_filter(&filter);
                 self.retry = Some(Instant::now() + self.backoff.next_delay());
             }
         }
