@@ -42,6 +42,8 @@ const INPUT_INDEX: Origin = Origin::Meta(4);
 const THIS_HOST: [u8; 1] = [0];
 /// The TTL that marks a packet as forwarded. Hosts begin with at most 128 or with 255, and no path has 95 hops.
 const FORWARDED_TTL: u8 = 160;
+/// The lowest TTL that still counts as that mark: a host that has lost the connection may route the packet back.
+const MIN_FORWARDED_TTL: u8 = 129;
 /// The bytes of an ICMP error before the packet that it quotes.
 const ICMP_HEADER: u32 = 8;
 /// A register behind the longest key of a connection.
@@ -190,8 +192,8 @@ impl Program {
         self.then(Expression::Member { key: 0, set: set.to_owned(), negated: false })
     }
 
-    /// `ip ttl != 160 ether saddr set ether daddr ether daddr set KEY map @connections ip ttl set 160 fwd to iif`, with the
-    /// lookup before all changes.
+    /// `ip ttl != 129-160 ether saddr set ether daddr ether daddr set KEY map @connections ip ttl set 160 fwd to iif`,
+    /// with the lookup before all changes.
     fn forward_once(mut self, family: Family, key: [Origin; 4]) -> Self {
         let (ttl_offset, ttl_word, mask, xor) = match family {
             Family::V4 => (8, IPV4_TTL_WORD, vec![0, 0xff], vec![FORWARDED_TTL, 0]),
@@ -201,7 +203,7 @@ impl Program {
             Expression::Load(0, Origin::Payload(NETWORK_HEADER, ttl_offset, 1)),
             Expression::Compare {
                 register: 0,
-                first: vec![FORWARDED_TTL],
+                first: vec![MIN_FORWARDED_TTL],
                 last: vec![FORWARDED_TTL],
                 negated: true,
             },
