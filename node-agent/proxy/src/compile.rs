@@ -112,6 +112,17 @@ fn revision(service: &Service, slices: &[&EndpointSlice]) -> u32 {
     u32::try_from(hasher.finish() >> u32::BITS).unwrap_or_default()
 }
 
+/// What this node does with connections to one port of a Service's VIPs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum VipTranslation {
+    /// The node that has the VIP answers, as it does without a proxy.
+    None,
+    /// They go to this node's pod with `hostNetwork`.
+    ToOwnPod,
+    /// The same as at every other external address.
+    ByPolicy,
+}
+
 struct Compiler<'a> {
     service: &'a Service,
     spec: &'a ServiceSpec,
@@ -142,17 +153,17 @@ impl<'a> Compiler<'a> {
         let local = balance(endpoints.local(), true).unwrap_or(none_here);
         let is_udp = internal.protocol == Protocol::Udp;
         let serving: Arc<[SocketAddr]> = endpoints.serving().filter(|_| is_udp).collect();
-        // The node that has a VIP answers it, as it does without a proxy: nobody takes a dead node out of endpoints
-        // that are written by hand, and its share of the connections would be lost.
-        let untranslated_vips = self.has_vips() && endpoints.are_nodes_at(internal.port);
+        let at_vips = self.vip_translation(&endpoints, internal);
         let sources = self.sources(internal.family());
 
         for (kind, address) in self.addresses(port, internal) {
             let (action, outside) = if kind == Kind::ClusterIp {
                 let is_local = self.spec.internal_traffic_policy.as_deref() == LOCAL;
                 (Some(if is_local { &local } else { &cluster }), None)
-            } else if untranslated_vips && !address.is_of_node() {
+            } else if at_vips == VipTranslation::None && !address.is_of_node() {
                 (None, None)
+            } else if at_vips == VipTranslation::ToOwnPod && !address.is_of_node() {
+                (Some(&local), None)
             } else {
                 (Some(&cluster), (self.spec.external_traffic_policy.as_deref() == LOCAL).then_some(&local))
             };
@@ -175,6 +186,22 @@ impl<'a> Compiler<'a> {
                 serving: serving.clone(),
                 is_degraded: endpoints.is_degraded(),
             });
+        }
+    }
+
+    fn vip_translation(&self, endpoints: &Endpoints<'_>, internal: Address) -> VipTranslation {
+        if !self.has_vips() || !endpoints.are_nodes_at(internal.port) {
+            VipTranslation::ByPolicy
+        } else if !endpoints.are_pods() {
+            // Nobody takes a dead node out of these endpoints, and its share of the connections would be lost.
+            VipTranslation::None
+        } else if endpoints.ready_here().next().is_none() {
+            VipTranslation::ByPolicy
+        } else if internal.protocol == Protocol::Tcp {
+            // A socket at the node's own address outlives a move of the VIP. One at the VIP does not.
+            VipTranslation::ToOwnPod
+        } else {
+            VipTranslation::None
         }
     }
 

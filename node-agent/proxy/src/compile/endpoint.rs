@@ -36,6 +36,8 @@ pub(super) struct Endpoint<'a> {
     pub(super) probing: Probing,
     pub(super) place: Place,
     pub(super) is_node: bool,
+    /// Whether it has a `targetRef`, unlike one that is written by hand.
+    pub(super) is_pod: bool,
     /// Whether it is a pod on this node's own network, which other sites reach through the mesh.
     pub(super) is_host_pod: bool,
     pub(super) hints: Option<&'a EndpointHints>,
@@ -58,7 +60,17 @@ impl<'a> Endpoint<'a> {
             Some(_) => (observations.initial_rank(ip), Probing::Later),
         };
         let is_node = topology.is_node(ip, node);
-        Self { address, state: State::Ready, rank, probing, place, is_node, is_host_pod: false, hints: None }
+        Self {
+            address,
+            state: State::Ready,
+            rank,
+            probing,
+            place,
+            is_node,
+            is_pod: false,
+            is_host_pod: false,
+            hints: None,
+        }
     }
 
     /// An endpoint of a slice. It `is_cut_off` if it is not ready only because the servers do not hear from its node.
@@ -72,6 +84,7 @@ impl<'a> Endpoint<'a> {
         let node = listed.node_name.as_deref();
         let mut endpoint =
             Self { state: state(listed), hints: listed.hints.as_ref(), ..Self::ready(address, node, facts) };
+        endpoint.is_pod = listed.target_ref.is_some();
         if is_cut_off && endpoint.state == State::Down && !is_terminating(listed) {
             endpoint.state = State::Ready;
             if endpoint.probing == Probing::Never {
@@ -80,7 +93,7 @@ impl<'a> Endpoint<'a> {
         }
         if endpoint.place == Place::Here {
             endpoint.is_host_pod =
-                listed.target_ref.is_some() && topology.mesh_address(&topology.node, address.ip()).is_some();
+                endpoint.is_pod && topology.mesh_address(&topology.node, address.ip()).is_some();
             if observations.slices_are_saved {
                 endpoint.verify_saved(listed, observations);
             }

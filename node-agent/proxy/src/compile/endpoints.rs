@@ -155,6 +155,11 @@ impl<'a> Endpoints<'a> {
             && !is_remote(self.cluster())
     }
 
+    /// Whether none is written by hand.
+    pub(super) fn are_pods(&self) -> bool {
+        self.all.iter().all(|one| one.is_pod)
+    }
+
     fn up(&self) -> impl Iterator<Item = &Endpoint<'a>> {
         self.all.iter().filter(|endpoint| endpoint.state != State::Down)
     }

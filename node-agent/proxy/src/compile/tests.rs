@@ -116,6 +116,20 @@ fn a_vip_whose_endpoints_are_the_nodes_is_not_translated() {
 }
 
 #[test]
+fn a_vip_leads_to_the_nodes_own_host_network_pod_or_else_to_another() {
+    let mut vip = service("web", 1, &json!({"externalIPs": ["203.0.113.10"]}));
+    vip["metadata"]["labels"] = json!({names::LABEL_INGRESS: names::ENABLED});
+    for (own, expected) in [("192.0.2.1 here", "192.0.2.1"), ("192.0.2.1 here down", "192.0.2.2")] {
+        let mut slice = slice("web-1", "web", &[own, "192.0.2.2 there"]);
+        slice["ports"][0]["port"] = 80.into();
+        for endpoint in slice["endpoints"].as_array_mut().unwrap() {
+            endpoint["targetRef"] = json!({"kind": "Pod"});
+        }
+        assert_eq!(at(&compiled([applied(&vip), applied(&slice)]), "203.0.113.10:80"), expected);
+    }
+}
+
+#[test]
 fn a_load_balancer_has_its_addresses_and_the_ports_that_it_was_given() {
     let mut web = service("web", 1, &json!({"type": "LoadBalancer"}));
     let ingress = json!([{"ip": "203.0.113.10"}, {"ip": "192.0.2.1", "ipMode": "Proxy"}]);
