@@ -24,6 +24,7 @@ from harness.waiting import eventually, expect, wait_for
 
 SERVER, CLIENT = "192.0.2.250", "198.51.100.2"
 PODS, SERVICES = "10.244.0.0/16", "10.96.0.0/16"
+PODS_V6, SERVICES_V6 = "fd00:244::/56", "fd00:96::/112"
 MAX_NODES = 3
 
 
@@ -35,6 +36,12 @@ class Settings:
     # After how long Kubernetes takes a silent node for lost. By default never, so that nothing can rely on it.
     node_grace_period: str = "1h"
     kubelet_flags: tuple[str, ...] = ()
+    # Whether all networks have IPv6 too. That of `pod_network` has not.
+    dual_stack: bool = False
+
+    def families(self, ipv4: str, ipv6: str) -> str:
+        """The value of a flag that takes one address or range for each family."""
+        return f"{ipv4},{ipv6}" if self.dual_stack else ipv4
 
 
 # Kubernetes' own, except that this API server has no certificate for kubelets.
@@ -67,6 +74,9 @@ class UpstreamCluster(Cluster):
             # A bridge would otherwise change its hardware address with its ports.
             run("ip", "link", "add", bridge, "address", f"02:00:00:00:00:{number:02x}", "up", "type", "bridge")
             run("ip", "address", "add", f"{address}/24", "dev", bridge)
+            if self.settings.dual_stack:
+                run("sysctl", "-qw", "net.ipv6.conf.all.forwarding=1")
+                run("ip", "address", "add", f"{ipv6_of(address)}/64", "dev", bridge, "nodad")
         run("ip", "address", "add", f"{SERVER}/24", "dev", "lan")
         self.client = Host("client", self.directory, self.cleanup)
         self._plug(self.client, "eth0", "far", CLIENT)
@@ -89,6 +99,10 @@ class UpstreamCluster(Cluster):
         if address:
             router = f"{address.rpartition('.')[0]}.254"
             host.shell(f"ip address add {address}/24 dev {interface}; ip route add default via {router}")
+            if self.settings.dual_stack:
+                host.shell(f"""sysctl -qw net.ipv6.conf.all.forwarding=1
+                    ip address add {ipv6_of(address)}/64 dev {interface} nodad
+                    ip -6 route add default via {ipv6_of(router)}""")
 
     def _write_kubeconfig(self, user: str, path: Path) -> Path:
         server = {"server": f"https://{self.server}:6443", "certificate-authority": str(self.authority)}
@@ -102,7 +116,8 @@ class UpstreamCluster(Cluster):
         self.tokens = {user: secrets.token_hex() for user in groups}
         lines = [f"{self.tokens[user]},{user},{user},{group}".rstrip(",") for user, group in groups.items()]
         (files / "tokens.csv").write_text("\n".join(lines))
-        flags = [f"--advertise-address={self.server}", f"--service-cluster-ip-range={SERVICES}"]
+        pods, services = self.settings.families(PODS, PODS_V6), self.settings.families(SERVICES, SERVICES_V6)
+        flags = [f"--advertise-address={self.server}", f"--service-cluster-ip-range={services}"]
         flags += ["--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement"]
         servers.kube_apiserver(programs, 2379, 2380, *flags, "--kubelet-preferred-address-types=InternalIP")
         # The server's own certificate comes with the CA that it made for it.
@@ -114,7 +129,7 @@ class UpstreamCluster(Cluster):
             "kube-scheduler": [],
             "kube-controller-manager": [
                 *("--use-service-account-credentials", f"--root-ca-file={self.authority}"),
-                *("--allocate-node-cidrs", f"--cluster-cidr={PODS}", "--flex-volume-plugin-dir=flex"),
+                *("--allocate-node-cidrs", f"--cluster-cidr={pods}", "--flex-volume-plugin-dir=flex"),
                 f"--node-monitor-grace-period={self.settings.node_grace_period}",
             ],
         }
@@ -141,7 +156,8 @@ class UpstreamCluster(Cluster):
         self._write_kubeconfig(f"system:node:{node.name}", node.directory / "kubelet.conf")
         (node.directory / "images").mkdir()
         (node.directory / "images/litek8s.tar").symlink_to(self.image)
-        flags = [f"--node-ip={self.address(node.name)}", *self.settings.kubelet_flags]
+        address = self.address(node.name)
+        flags = [f"--node-ip={self.settings.families(address, ipv6_of(address))}", *self.settings.kubelet_flags]
         node.start("kubelet", HARNESS / "kubelet.sh", TOOLS, node.directory, *flags)
         return node
 
@@ -152,7 +168,7 @@ class UpstreamCluster(Cluster):
             "kube-proxy",
             TOOLS / "kubelet/bin/kube-proxy",
             f"--kubeconfig={self._write_kubeconfig('system:kube-proxy', node.directory / 'kube-proxy.conf')}",
-            *(f"--proxy-mode={self.settings.proxy_mode}", f"--cluster-cidr={PODS}"),
+            *(f"--proxy-mode={self.settings.proxy_mode}", f"--cluster-cidr={self.settings.families(PODS, PODS_V6)}"),
             *("--conntrack-max-per-core=0", "--oom-score-adj=0"),
         )
         if self.settings.pod_network:
@@ -250,3 +266,9 @@ def upstream_with_defaults(cleanup: contextlib.ExitStack, nodes: int = 3) -> Ups
 
 def address_of(node: str) -> str:
     return f"192.0.2.1{node.removeprefix('node-')}"
+
+
+def ipv6_of(address: str) -> str:
+    """The IPv6 address beside an IPv4 one: 2001:db8:113::254 for 203.0.113.254."""
+    *_, network, host = address.split(".")
+    return f"2001:db8:{network}::{host}"

@@ -16,7 +16,7 @@ import bgp
 import checks
 import gateway_clients
 import mesh_peers
-from handover import open_connections
+from handover import ipv6_network, open_connections
 from harness.programs import prepare_process
 from harness.upstream_cluster import Settings, UpstreamCluster
 from harness.waiting import eventually, expect
@@ -87,6 +87,17 @@ def three_nodes_in_a_mesh(release: Release) -> None:
     step(checks.uninstall, release)
 
 
+def dual_stack(release: Release) -> None:
+    """Open connections of both families outlive the moves of their VIPs."""
+    release.cluster.add_nodes(2)
+    step(Release.install, release, "mesh.enabled=true")
+    for check in (checks.pod_network, Release.configure_vips, ipv6_network):
+        step(check, release)
+    for family in ("IPv6", "IPv4"):
+        step(open_connections, release, family)
+    step(checks.uninstall, release)
+
+
 def a_lost_node(release: Release) -> None:
     """The controller of a lost node is replaced, and its replacement does not join the other one."""
     release.cluster.add_nodes(2)
@@ -123,6 +134,7 @@ SCENARIOS: dict[Scenario, Settings] = {
 LONG_SCENARIOS: dict[Scenario, Settings] = {
     one_node: Settings(),
     three_nodes_in_a_mesh: Settings(pod_network=False, proxy_mode="iptables"),
+    dual_stack: Settings(pod_network=False, dual_stack=True),
     a_lost_node: Settings(node_grace_period="50s"),
     packaged: Settings(),
     readme: Settings(),

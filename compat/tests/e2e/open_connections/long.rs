@@ -1,0 +1,214 @@
+//! Longer silences, stricter hosts, and other reasons for a move.
+
+use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Counters, eventually, nothing_in_force};
+use litek8s_lab::{Member, Role, RunningPod};
+use serde_json::json;
+
+use super::application::{Application, NODES, VIPS};
+use crate::manifests::{endpoints, list, long_endpoints};
+
+/// Closes the VIPs' interface, and forwards nothing.
+const FIREWALL: &str = "table inet host {
+    chain forward { type filter hook forward priority 0; policy drop; }
+    chain input { type filter hook input priority 0; policy drop; iifname { lo, eth0 } accept; meta l4proto icmpv6 accept; }
+}";
+
+/// Each node accepts connections, and passes the VIPs on.
+fn visit_all_nodes(app: &mut Application) -> Result<()> {
+    for node in &NODES {
+        app.move_to(node).and_then(|()| app.connect()).with_context(|| format!("on {node}"))?;
+    }
+    app.move_to(&NODES[0])
+}
+
+/// Changes with every move.
+fn placements(app: &Application) -> Result<String> {
+    app.cluster.kubectl.ok(&["get", "vipaddresses", "-ojsonpath={.items[*].metadata.uid}"])
+}
+
+fn await_rule(app: &Application, node: &Member, text: &str) -> Result<()> {
+    eventually(&format!("{text} on {node}"), || {
+        ensure!(app.cluster.run(node, &["nft", "list", "ruleset"])?.contains(text));
+        Ok(())
+    })
+}
+
+#[tokio::test]
+async fn a_handover_lasts_as_long_as_its_connections() -> Result<()> {
+    let mut app = Application::start("vipidle").await?;
+    app.move_to(&NODES[1])?;
+    app.connect()?;
+    app.move_to(&NODES[2])?;
+    // Longer than every timeout but the drain's.
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    app.exchange()?;
+    app.disconnect();
+    app.await_no_handover()?;
+    nothing_in_force(&app.cluster, &NODES[1])?;
+    app.cluster.passed()
+}
+
+#[tokio::test]
+async fn connections_outlive_the_loss_of_their_address_and_those_of_a_dead_node_are_reset() -> Result<()> {
+    let mut app = Application::start("vipreset").await?;
+    app.move_to(&NODES[1])?;
+    app.connect()?;
+    app.await_monitors()?;
+    app.set_silent(&NODES, true).await?;
+    app.await_vips(&NODES[1], &[])?;
+    app.send()?;
+    app.set_silent(&NODES, false).await?;
+    app.receive().context("after the switch's silence")?;
+
+    app.fail_over(&NODES[1], &NODES[2]).await?;
+    app.await_resets()?;
+    app.cluster.passed()
+}
+
+#[tokio::test]
+async fn a_silent_node_keeps_its_vips_for_the_networks_failover_timeout() -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    let mut app = Application::start("viptimeout").await?;
+    let patch = json!({"spec": {"failoverTimeoutSeconds": TIMEOUT.as_secs()}}).to_string();
+    app.cluster.kubectl.ok(&[
+        "patch",
+        "vipnetwork",
+        "public",
+        "public-ipv6",
+        "--type=merge",
+        "-p",
+        &patch,
+    ])?;
+    app.move_to(&NODES[1])?;
+    app.cluster.kubectl.ok(&["annotate", "node", "node-3", "netwrangler.dev/drain-"])?;
+    app.connect()?;
+    let before = placements(&app)?;
+    app.outlive_silence(&NODES[1..2], Duration::from_secs(8)).await?;
+    ensure!(placements(&app)? == before, "the VIPs have moved");
+
+    app.cluster.await_agent(&NODES[1])?;
+    let start = Instant::now();
+    app.fail_over(&NODES[1], &NODES[2]).await?;
+    ensure!(start.elapsed() >= TIMEOUT, "the VIPs moved after {:?}", start.elapsed());
+    app.set_silent(&NODES[1..2], false).await?;
+    app.exchange()?;
+    app.cluster.passed()
+}
+
+#[tokio::test]
+async fn connections_outlive_moves_between_strict_hosts() -> Result<()> {
+    let (mut app, files) = (Application::start("vipstrict").await?, tempfile::tempdir()?);
+    // Without an address on the link, a node with a strict filter serves no network that has clients beyond the router.
+    let on_link = r#"{"spec": {"sourceCIDRs": ["203.0.113.0/24"]}}"#;
+    app.cluster.kubectl.ok(&["patch", "vipnetwork", "public", "--type=merge", "-p", on_link])?;
+    let agent = files.path().join("agent");
+    std::fs::write(
+        &agent,
+        format!("#!/bin/sh\nexec {:?} \"$@\" --manage-firewall true\n", app.cluster.program()),
+    )?;
+    std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755))?;
+    for node in &NODES {
+        app.cluster.lab.kill(Role::Agent, node)?;
+        app.cluster.lab.set_agent_program(node, Some(&agent))?;
+        app.cluster.run(node, &["nft", FIREWALL])?;
+        let strict = "cd /proc/sys/net/ipv4/conf; echo 1 | tee all/rp_filter eth1/rp_filter";
+        app.cluster.run(node, &["sh", "-ec", strict])?;
+    }
+    app.cluster.lab.revive().await?;
+    visit_all_nodes(&mut app).context("with a firewall and a strict rp_filter")?;
+    isolate_pod(&app)?;
+    visit_all_nodes(&mut app).context("with a NetworkPolicy")?;
+    cordon_and_drain(&app)?;
+    use_host_network(&mut app)?;
+    visit_all_nodes(&mut app).context("with hostNetwork")?;
+    app.cluster.passed()
+}
+
+/// Leaves the pod only the connections to the Service's port.
+fn isolate_pod(app: &Application) -> Result<()> {
+    let cluster = &app.cluster;
+    let url =
+        format!("http://{}/", cluster.kubectl.ok(&["get", "pod", "web", "-ojsonpath={.status.podIP}"])?);
+    cluster.answer(&NODES[1], &url)?;
+    cluster.kubectl.apply(&list(&[json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "web"},
+        "spec": {"podSelector": {}, "policyTypes": ["Ingress", "Egress"], "ingress": [{"ports": [{"port": 7}]}]},
+    })]))?;
+    eventually("another port to close", || {
+        cluster.ask(&NODES[1], &url, None).err().map(drop).context("it is open")
+    })
+}
+
+/// A cordon moves no VIP. `kubectl drain` does, by evicting the holder's own pod.
+fn cordon_and_drain(app: &Application) -> Result<()> {
+    let kubectl = &app.cluster.kubectl;
+    app.move_to(&NODES[1])?;
+    let pod = RunningPod::start(&app.cluster.lab, &NODES[1], "second")?;
+    kubectl.ok(&["label", "pod", "second", "--overwrite", "app=web"])?;
+    await_rule(app, &NODES[2], &format!("{} . 7", pod.address))?;
+    let before = placements(app)?;
+    app.undrain()?;
+    kubectl.ok(&["cordon", "node-2"])?;
+    kubectl.ok(&[
+        "wait",
+        "node/node-2",
+        "--for=jsonpath={.spec.taints[0].key}=node.kubernetes.io/unschedulable",
+    ])?;
+    app.exchange().context("after a cordon")?;
+    ensure!(placements(app)? == before, "the cordon has moved the VIPs");
+    kubectl.ok(&["drain", "node-2", "--force", "--grace-period=0"])?;
+    app.await_vips(&NODES[0], &VIPS)?;
+    app.exchange().context("after `kubectl drain`")
+}
+
+/// Replaces the endpoints with those of a pod that has `hostNetwork`, on the first node.
+fn use_host_network(app: &mut Application) -> Result<()> {
+    app.listen_in(&NODES[0])?;
+    let kubectl = &app.cluster.kubectl;
+    let path = r#"-ojsonpath={.status.addresses[?(@.type=="InternalIP")].address}"#;
+    let addresses = kubectl.ok(&["get", "node", "node-1", path])?;
+    let (ipv4, ipv6) = addresses.split_once(' ').context("the node has one address")?;
+    let mut slices = [endpoints("web", &[("node-1", ipv4)]), long_endpoints("web", &[("node-1", ipv6)])];
+    for slice in &mut slices {
+        slice["ports"][0]["port"] = json!(7);
+        slice["endpoints"][0]["targetRef"] = json!({"kind": "Pod", "name": "ingress"});
+    }
+    kubectl.ok(&["label", "pod", "web", "app-"])?;
+    eventually("no endpoint", || {
+        ensure!(kubectl.ok(&["get", "endpointslices", "-ojsonpath={..targetRef.name}"])?.is_empty());
+        Ok(())
+    })?;
+    kubectl.apply(&list(&slices))?;
+    NODES.iter().try_for_each(|node| await_rule(app, node, &format!("{ipv6} . 7")))
+}
+
+/// The former holder has lost its rules, as in a reboot, and routes what it gets back to the holder.
+#[tokio::test]
+async fn no_packet_circles_between_two_holders() -> Result<()> {
+    let (mut app, [_, former, holder]) = (Application::start("vipcircle").await?, &NODES);
+    app.move_to(former)?;
+    app.connect()?;
+    app.move_to(holder)?;
+    let cluster = &app.cluster;
+    cluster.lab.kill(Role::Agent, former)?;
+    cluster.run(former, &["nft", "flush", "ruleset"])?;
+    VIPS.iter()
+        .try_for_each(|vip| cluster.run(former, &["ip", "route", "add", vip, "dev", "eth1"]).map(drop))?;
+    let segments = [("four", "meta nfproto ipv4 tcp dport 7"), ("six", "meta nfproto ipv6 tcp dport 7")];
+    let sent = Counters::new(cluster, &Member::Outside, "postrouting", &segments)?;
+    let returned = Counters::new(cluster, former, "forward", &segments)?;
+    app.send()?;
+    for (family, _) in segments {
+        eventually("a segment that returns", || {
+            (returned.read(cluster, family)? > 0).then_some(()).context(family)
+        })?;
+        let (returned, sent) = (returned.read(cluster, family)?, sent.read(cluster, family)?);
+        // With segmentation offload, the client counts both segments of a message as one.
+        ensure!(returned <= 2 * sent, "{sent} segments have returned {returned} times");
+    }
+    cluster.passed()
+}
