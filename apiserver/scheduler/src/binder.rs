@@ -126,6 +126,8 @@ impl Binder {
             self.queue.extend(volume.claim.clone().map(Item::Claim));
             self.queue.extend(local_path::nodes_of(volume).map(|node| Item::Node(node.into())));
         }
+        let with_copy = self.nodes.iter().filter(|(_, node)| local_path::has_copy(node, &name));
+        self.queue.extend(with_copy.map(|(node, _)| Item::Node(node.clone())));
         self.queue.add(Item::Volume(name));
     }
 
@@ -134,7 +136,7 @@ impl Binder {
         if old.zip(node).is_some_and(|(old, new)| old.local_path == new.local_path) {
             return;
         }
-        self.queue_claims(|claim| claim.volume.is_none() && claim.selected_node() == Some(&name));
+        self.queue_claims(|claim| claim.volume.is_none() && claim.selected_node().is_some());
         self.queue_volumes(|volume| local_path::nodes_of(volume).any(|node| *node == *name));
         self.queue.extend([Item::Node(name), Item::DefaultClass]);
     }

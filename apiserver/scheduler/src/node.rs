@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use litek8s_podspec::local_path::inventory::{GENERATION_PREFIX, Inventory};
 use litek8s_podspec::{Labels, Resources, local_path};
 
 use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
@@ -42,6 +43,9 @@ pub(crate) struct LocalPathState {
     pub(crate) trash: String,
     /// Paths to take out of the trash, by volume.
     pub(crate) restores: BTreeMap<String, String>,
+    /// Generations to record, by volume.
+    pub(crate) generations: BTreeMap<String, String>,
+    pub(crate) inventory: Inventory,
 }
 
 impl NodeInfo {
@@ -115,6 +119,8 @@ impl LocalPathState {
             answers: under(local_path::DELETED_PREFIX),
             trash: annotations.get(local_path::TRASH).cloned().unwrap_or_default(),
             restores: under(local_path::RESTORE_PREFIX),
+            generations: under(GENERATION_PREFIX),
+            inventory: Inventory::of(annotations),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! Node object, so a node needs no right to write volumes and cannot speak for another node.
 
 pub mod config;
+pub mod inventory;
 pub mod transfer;
 
 use std::path::Path;

@@ -3,10 +3,13 @@
 //! The node makes the directory when it first mounts the volume, and deletes it on request. See
 //! [`litek8s_podspec::local_path`] for the annotations by which it is asked.
 
+mod orphans;
 mod pattern;
 mod place;
 mod reclaim;
 
+use litek8s_podspec::local_path::inventory::PREDECESSORS;
+use litek8s_podspec::local_path::transfer::Location;
 use litek8s_podspec::local_path::{
     CLASS, CREATED, FINALIZER, LINK, NODE, PROVISIONER, config, node_selector,
 };
@@ -19,7 +22,7 @@ use crate::pod::PodInfo;
 use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Volume};
 use crate::{Action, Event, Kind, LocalPath};
 pub(crate) use place::folder;
-pub(super) use reclaim::{nodes_of, reclaim, update_requests};
+pub(super) use reclaim::{has_copy, nodes_of, reclaim, update_requests};
 
 /// Creates the class as soon as a node can hold its volumes. It becomes the default unless there is one.
 pub(super) fn create_class(binder: &Binder) -> Vec<Action> {
@@ -105,13 +108,16 @@ fn create(
     let (path, link) = place::directory(folder, &name, claim, class)?;
     let mut annotations = json!({PROVISIONED_BY: PROVISIONER, NODE: node.name(), CREATED: "false"});
     if let Some(link) = link {
-        if let Some(other) = place::occupant(storage, claim, node.name(), &path) {
+        if let Some(other) = place::occupant(storage, claim, node, &path) {
             return Err(format!(
                 "the class' pathPattern gives {path}, which has files of the volume {}",
                 other.name()
             ));
         }
         annotations[LINK] = json!(link);
+    }
+    if let Some(known) = orphans::predecessors(binder, claim, Location::new(node.name(), &path))? {
+        annotations[PREDECESSORS] = json!(known);
     }
     let volume = json!({
         "metadata": {"name": name, "finalizers": [FINALIZER], "annotations": annotations},

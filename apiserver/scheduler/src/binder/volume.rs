@@ -102,7 +102,7 @@ fn reclaim(volume: &Volume) -> Vec<Action> {
     let (reason, message) = match volume.reclaim_policy.as_str() {
         "Delete" if !has_deleter => (
             "VolumeFailedDelete",
-            "no provisioner made this volume, so none deletes it: delete it and its data by hand",
+            "no provisioner made this volume, so none deletes it: if its data is no longer needed, delete both by hand",
         ),
         "Recycle" => {
             ("VolumeFailedRecycle", "the reclaim policy Recycle is not supported: use Retain or Delete")

@@ -1,5 +1,6 @@
 //! `local-path` volumes that come from another cluster, and their folders.
 
+use litek8s_podspec::local_path::inventory::{GENERATION, GENERATION_PREFIX, INVENTORY, START_EMPTY};
 use litek8s_podspec::local_path::transfer::{OBSOLETE, TARGET};
 use litek8s_podspec::local_path::{
     CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, LINK, PROVISIONER, RESTORE_PREFIX, TRASH,
@@ -83,7 +84,7 @@ fn of_two_exported_volumes_of_one_claim_neither_is_chosen() {
 }
 
 #[test]
-fn a_volume_is_taken_out_of_the_trash_unless_it_is_released() {
+fn a_volume_is_taken_out_of_the_trash_unless_it_is_released_or_replaced() {
     let (mut world, volume) = provisioned();
     let is_requested = |world: &World, node| {
         world.get(Kind::Node, node)["metadata"]["annotations"][format!("{RESTORE_PREFIX}{volume}")]
@@ -91,6 +92,12 @@ fn a_volume_is_taken_out_of_the_trash_unless_it_is_released() {
     };
     ["n1", "n2"].into_iter().for_each(|node| world.annotate(node, TRASH, &format!("pvc-gone,{volume}")));
     assert!(is_requested(&world, "n2") && !is_requested(&world, "n1"));
+    for (entries, expected) in
+        [(json!({"/storage/pvc-later_default_data": "pvc-later"}), false), (json!({}), true)]
+    {
+        world.annotate("n2", INVENTORY, &json!({"entries": entries}).to_string());
+        assert_eq!(is_requested(&world, "n2"), expected);
+    }
     world.remove(CLAIM, "data");
     world.settle();
     assert!(!is_requested(&world, "n2"));
@@ -215,5 +222,57 @@ fn a_move_holds_pods_and_ends_with_its_claim() {
     for (node, left) in [("n2", 1), ("n1", 0)] {
         world.annotate(node, &format!("{DELETED_PREFIX}{volume}"), DELETED);
         assert_eq!(world.all(VOLUME).count(), left);
+    }
+}
+
+#[test]
+fn a_claim_waits_beside_an_orphan_of_its_name_until_it_may_start_empty() {
+    let mut world = new_cluster();
+    let inventory = json!({
+        "entries": {"/storage/pvc-1_default_data": "pvc-1", "/storage/pvc-2_default_moved": "pvc-2"},
+        "generations": {"pvc-2": {"number": 1, "node": "n2", "path": "/deleted"}},
+    });
+    world.annotate("n1", INVENTORY, &inventory.to_string());
+    for (claim, expected) in
+        [("data", "volume restore pvc-1 --node n1"), ("moved", "/pvc-uid"), ("new", "/pvc-uid")]
+    {
+        world.add_claim(claim, json!({}));
+        world.schedule(&format!("of-{claim}"), using(claim));
+        assert!(outcome(&world, claim).contains(expected), "{}", outcome(&world, claim));
+    }
+    world.put(CLAIM, "data", json!({"metadata": {"annotations": {START_EMPTY: "true"}}}));
+    world.settle();
+    assert!(world.volume_of("data").is_some());
+}
+
+#[test]
+fn a_pattern_gives_a_claim_its_orphan_but_not_what_another_claim_has_restored() {
+    let (mut world, volume) = provisioned();
+    let (restored, orphan) = (outcome(&world, "data").to_owned(), "/storage/pvc-1_default_b");
+    let inventory = json!({
+        "entries": {&restored: volume, orphan: "pvc-1"}, "links": {&restored: "/storage/a", orphan: "/storage/b"},
+    });
+    world.annotate("n2", INVENTORY, &inventory.to_string());
+    world.add_late_class(PROVISIONER, &json!({"parameters": {"pathPattern": "{{ .PVC.Name }}"}}));
+    for (claim, expected) in [("a", "has files of the volume"), ("b", "/storage/b")] {
+        world.add_claim(claim, json!({"storageClassName": "late"}));
+        world.schedule(&format!("of-{claim}"), using(claim));
+        assert!(outcome(&world, claim).contains(expected), "{}", outcome(&world, claim));
+    }
+}
+
+#[test]
+fn every_node_with_a_copy_gets_the_generation_and_only_the_volumes_own_raises_it() {
+    let (mut world, volume) = provisioned();
+    let (path, key) = (outcome(&world, "data").to_owned(), format!("{GENERATION_PREFIX}{volume}"));
+    world.annotate("n1", TRASH, &volume);
+    world.put(VOLUME, &volume, json!({"metadata": {"annotations": {GENERATION: "3"}}}));
+    world.settle();
+    let recorded = json!({"generations": {&volume: {"number": 5, "node": "n2", "path": path}}});
+    for (node, stored) in [("n1", "3"), ("n2", "5")] {
+        assert_eq!(world.get(Kind::Node, node)["metadata"]["annotations"][&key], format!("3:n2:{path}"));
+        world.annotate(node, INVENTORY, &recorded.to_string());
+        assert!(world.get(Kind::Node, node)["metadata"]["annotations"][&key].is_null());
+        assert_eq!(world.get(VOLUME, &volume)["metadata"]["annotations"][GENERATION], stored);
     }
 }

@@ -3,7 +3,7 @@
 //! | step | one write of the PersistentVolume | then |
 //! | --- | --- | --- |
 //! | begin | sets [`TARGET`] and [`STARTED`] | no new pod gets the volume; the command copies it |
-//! | commit | changes node and path, removes both, and sets [`OBSOLETE`] to the source | pods run on the target |
+//! | commit | changes node, path and generation, removes both, and sets [`OBSOLETE`] to the source | pods run on the target |
 //! | cancel | removes both, and sets [`OBSOLETE`] to the target | pods run on the source |
 //!
 //! The server has an obsolete copy deleted like any directory, so no request to a node removes a volume.
@@ -20,12 +20,27 @@ pub const STARTED: &str = "litek8s.dev/local-path-move-started";
 pub const OBSOLETE: &str = "litek8s.dev/local-path-obsolete";
 
 /// `POST` below `nodes/NAME/proxy/`, with the parameters `volume`, `path` and `directory` (`spec.local.path`): whether
-/// the node can take the volume there.
+/// the node can take the volume there, with room for `bytes` and `inodes` if they are given.
 pub const CHECK_PATH: &str = "volumes/check";
 /// Likewise, with `volume`, `path` and `claim`: the answer is an archive. 409 while a pod has the claim.
 pub const SEND_PATH: &str = "volumes/send";
 /// Likewise, with `volume` and `path`, and an archive as the body: the answer is lines of [`Progress`].
 pub const RECEIVE_PATH: &str = "volumes/receive";
+/// Likewise, with `path`: the answer is a [`Stat`], which is measured with `measure=true`. Since 0.3.0.
+pub const STAT_PATH: &str = "volumes/stat";
+
+/// What a node has at a path.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Stat {
+    /// Whether it is a directory, or a link to one.
+    pub is_directory: bool,
+    /// What its tree takes; 0 unless it was measured in time.
+    pub bytes: u64,
+    /// Likewise.
+    pub inodes: u64,
+}
 
 /// A directory of a node, written as `NODE:PATH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -47,12 +47,12 @@ pub(super) fn directory(
 pub(super) fn occupant<'a>(
     storage: &'a Storage,
     claim: &Claim,
-    node: &str,
+    node: &NodeInfo,
     directory: &str,
 ) -> Option<&'a Volume> {
     let directory = Path::new(directory);
-    storage.volumes.values().map(|it| &**it).filter(|it| node_of(it) == Some(node)).find(|other| {
-        let path = Path::new(other.path.as_deref().unwrap_or_default());
+    storage.volumes.values().map(|it| &**it).filter(|it| node_of(it) == Some(node.name())).find(|other| {
+        let path = Path::new(node.local_path.inventory.resolve(other.path.as_deref().unwrap_or_default()));
         let is_inherited = path == directory
             && other.reclaim_policy == "Retain"
             && other.claim.as_ref() == Some(&claim.reference.key);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use litek8s_podspec::local_path::inventory::{GENERATION, GENERATION_PREFIX, Generation};
 use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, STARTED, TARGET};
 use litek8s_podspec::local_path::{
     CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, LINK, RESTORE_PREFIX,
@@ -9,6 +10,7 @@ use litek8s_podspec::local_path::{
 use serde_json::{Map, Value, json};
 
 use super::node_of;
+use super::orphans::has_successor;
 use crate::binder::Binder;
 use crate::binder::volume::{Binding, binding};
 use crate::node::NodeInfo;
@@ -18,8 +20,26 @@ use crate::{Action, Event};
 /// How many deletions a node is asked for at a time. A Node's annotations hold 256 KiB.
 const MAX_REQUESTS: usize = 32;
 
-fn location(volume: &Volume) -> Option<Location<'_>> {
+pub(super) fn location(volume: &Volume) -> Option<Location<'_>> {
     Some(Location::new(node_of(volume)?, volume.annotations.get(LINK).or(volume.path.as_ref())?))
+}
+
+fn generation(volume: &Volume) -> Option<Generation> {
+    Generation::of(&volume.annotations, volume.path.as_ref()?)
+}
+
+/// The higher generation that a volume's own directory has, if it has moved away and back since a restored snapshot.
+fn generation_on_disk(binder: &Binder, volume: &Volume) -> Option<u64> {
+    let stored = generation(volume)?;
+    let recorded =
+        binder.nodes.get(stored.node.as_str())?.local_path.inventory.generations.get(volume.name())?;
+    (recorded.number > stored.number && recorded.location() == stored.location()).then_some(recorded.number)
+}
+
+/// Whether a node announces a directory of a volume, be it in the trash.
+pub(crate) fn has_copy(node: &NodeInfo, volume: &str) -> bool {
+    let state = &node.local_path;
+    state.inventory.entries.values().any(|it| it == volume) || state.trash.split(',').any(|it| it == volume)
 }
 
 /// The copy that a move has left. It is never on the volume's own node.
@@ -48,6 +68,8 @@ pub(crate) fn reclaim(binder: &Binder, volume: &Volume) -> Vec<Action> {
     };
     if binder.mounted.contains(volume.name()) {
         annotate(json!({CREATED: "true"}))
+    } else if let Some(number) = generation_on_disk(binder, volume) {
+        annotate(json!({GENERATION: number.to_string()}))
     } else if volume.annotations.contains_key(OBSOLETE) {
         once_deleted(binder, volume, obsolete(volume), annotate(json!({OBSOLETE: null})))
     } else if let Some(target) = volume.annotations.get(TARGET).filter(|_| volume.phase == "Released") {
@@ -108,6 +130,7 @@ pub(crate) fn update_requests(binder: &Binder, node: &NodeInfo) -> Vec<Action> {
     let stands =
         |name: &str| state.requests.get(name).is_some_and(|path| desired.get(name) == Some(&path.as_str()));
     let mut annotations = restore_requests(binder, node);
+    annotations.extend(generation_requests(binder, node, &desired));
     for name in state.requests.keys().chain(state.answers.keys()).filter(|name| !stands(name)) {
         annotations.insert(format!("{DELETE_PREFIX}{name}"), Value::Null);
         annotations.insert(format!("{DELETED_PREFIX}{name}"), Value::Null);
@@ -126,11 +149,32 @@ fn restore_requests(binder: &Binder, node: &NodeInfo) -> Map<String, Value> {
     let state = &node.local_path;
     let returned = state.trash.split(',').filter_map(|name| binder.storage.volumes.get(name));
     let returned = returned
-        .filter(|it| node_of(it) == Some(node.name()) && matches!(it.phase.as_str(), "Available" | "Bound"));
+        .filter(|it| node_of(it) == Some(node.name()) && matches!(it.phase.as_str(), "Available" | "Bound"))
+        .filter(|it| !has_successor(binder, node, it));
     let desired: BTreeMap<&str, &str> =
         returned.take(MAX_REQUESTS).filter_map(|it| Some((it.name(), location(it)?.path))).collect();
     let names = state.restores.keys().map(String::as_str).chain(desired.keys().copied());
     let changed =
         names.filter(|name| state.restores.get(*name).map(String::as_str) != desired.get(name).copied());
     changed.map(|name| (format!("{RESTORE_PREFIX}{name}"), json!(desired.get(name)))).collect()
+}
+
+/// The changes of a Node's annotations that give it the generations which it lacks, and those of its `deletions`.
+fn generation_requests(
+    binder: &Binder,
+    node: &NodeInfo,
+    deletions: &BTreeMap<&str, &str>,
+) -> Map<String, Value> {
+    let (state, volumes) = (&node.local_path, &binder.storage.volumes);
+    let unrecorded = volumes.values().filter(|volume| {
+        let recorded = state.inventory.generations.get(volume.name()).map_or(0, |it| it.number);
+        (node_of(volume) == Some(node.name()) || has_copy(node, volume.name()))
+            && generation(volume).is_some_and(|stored| stored.number > recorded)
+    });
+    let all = unrecorded.take(MAX_REQUESTS).chain(deletions.keys().filter_map(|name| volumes.get(*name)));
+    let desired: BTreeMap<&str, String> =
+        all.filter_map(|it| Some((it.name(), generation(it)?.to_string()))).collect();
+    let names = state.generations.keys().map(String::as_str).chain(desired.keys().copied());
+    let changed = names.filter(|name| state.generations.get(*name) != desired.get(name));
+    changed.map(|name| (format!("{GENERATION_PREFIX}{name}"), json!(desired.get(name)))).collect()
 }
