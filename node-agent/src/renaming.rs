@@ -14,7 +14,8 @@ const MESH_KEY: &str = "wireguard.key";
 pub(crate) fn remove_former_mesh_key(state_dir: &Path, name: &str) -> anyhow::Result<()> {
     let Some(former) = joined_name(state_dir).filter(|former| former != name) else { return Ok(()) };
     tracing::info!(
-        "this machine was the Node {former} and joins as {name}; `kubectl delete node {former}` frees its pods"
+        "this machine was the Node {former} and joins as {name}; `kubectl delete node {former}` frees its pods, \
+         and `litek8s volume rebind CLAIM --node {name} --evict` each of its volumes"
     );
     let key = state_dir.join(MESH_KEY);
     match std::fs::remove_file(&key) {

@@ -2,6 +2,7 @@
 //!
 //! Unused images and deleted volumes go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
 
+mod claims;
 mod message;
 mod ranking;
 mod storage;
@@ -13,23 +14,30 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
-use litek8s_client::{Condition, EventType};
+use litek8s_client::{Condition, EventType, NodeStatusPart};
 use litek8s_pod_worker::{Event, Failure, Kill};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::host::Host;
 use crate::machine::{self, Supply};
-use crate::pod::{name, uid};
+use crate::pod::{is_critical, name, uid};
 use crate::stats::{PodSample, Sample, Sampler};
 use crate::table::PodView;
+use claims::Shortage;
+pub(crate) use claims::check_not_stopped;
 use ranking::{Candidate, victim};
 pub(crate) use thresholds::Signal;
 pub use thresholds::Thresholds;
 
 const INTERVAL: Duration = Duration::from_secs(10);
+/// While the disk is short of space and its use changes.
+const FILLING_INTERVAL: Duration = Duration::from_secs(2);
+/// The seconds in which the writer of a growing claim can close its files.
+const WRITER_GRACE_PERIOD: i64 = 10;
 /// How long a pressure condition lasts after its threshold was last crossed, so that it does not flap.
 const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 /// How long an evicted pod may take to end before the next is chosen.
@@ -92,9 +100,15 @@ impl Eviction {
     pub(crate) async fn run(self) {
         let mut crossed_at: BTreeMap<Signal, Instant> = BTreeMap::new();
         let mut victims = BTreeSet::new();
+        let mut shortage = None;
         loop {
+            let mut interval = INTERVAL;
             let evicted = match self.measure().await {
-                Some((sample, crossed)) => {
+                Some((sample, mut crossed)) => {
+                    if self.limit_claims(&sample, &mut crossed, &mut shortage).await {
+                        interval = FILLING_INTERVAL;
+                    }
+                    self.report_claims(shortage.as_ref());
                     crossed_at.retain(|_, time| time.elapsed() < TRANSITION_PERIOD);
                     crossed_at.extend(crossed.iter().map(|(signal, _)| (*signal, Instant::now())));
                     let short = |signal| crossed_at.contains_key(&signal);
@@ -106,7 +120,7 @@ impl Eviction {
                 None => false,
             };
             if !evicted {
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(interval).await;
             }
         }
     }
@@ -123,6 +137,58 @@ impl Eviction {
             self.reclaim_trash().await;
         }
         self.sample(Sampler::sample).await
+    }
+
+    /// Stops the writers of claims that grow on a short disk, and takes the disk out of `crossed` if other evictions would
+    /// not help. Returns whether the claims were measured.
+    async fn limit_claims(
+        &self,
+        sample: &Sample,
+        crossed: &mut Vec<(Signal, Supply)>,
+        shortage: &mut Option<Shortage>,
+    ) -> bool {
+        let of_disk =
+            crossed.iter().copied().find(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes));
+        shortage.take_if(|known| of_disk.is_none_or(|(signal, _)| signal != known.signal));
+        let Some((signal, supply)) = of_disk else { return false };
+        let shortage = shortage
+            .get_or_insert_with(|| Shortage::new(signal, self.thresholds.minimum(signal, supply.capacity)));
+        // An eviction for memory waits for no walk.
+        let is_due = shortage.is_outdated(supply.available) && crossed[0].0 != Signal::Memory;
+        if is_due {
+            let usage =
+                tokio::time::timeout(EVICTION_TIMEOUT, claims::measure(self.host.clone(), signal)).await;
+            let grown = shortage.observe(supply.available, usage.ok().flatten().unwrap_or_default());
+            self.report_claims(Some(shortage));
+            let mut evictions = Vec::new();
+            for pod in &sample.pods {
+                let Some((_, claim)) = claims::written(&pod.view.pod, &grown) else { continue };
+                let message = format!(
+                    "The node was low on resource: {}. The claim {claim} kept growing. ",
+                    signal.resource()
+                );
+                self.host.metrics.pod_evicted(signal.name());
+                evictions.push(self.evict(&pod.view, message, true, WRITER_GRACE_PERIOD));
+            }
+            join_all(evictions).await;
+        }
+        if shortage.is_due_to_claims(0) {
+            let mut largest_pod = 0;
+            for pod in &sample.pods {
+                if !is_critical(&pod.view.pod) {
+                    largest_pod = largest_pod.max(usage(pod, signal).await.0);
+                }
+            }
+            crossed.retain(|(other, _)| *other != signal || !shortage.is_due_to_claims(largest_pod));
+        }
+        is_due
+    }
+
+    fn report_claims(&self, shortage: Option<&Shortage>) {
+        self.host.stopped_claims.send_replace(shortage.map(|it| it.stopped.clone()).unwrap_or_default());
+        let part =
+            NodeStatusPart { conditions: vec![claims::condition(shortage)], ..NodeStatusPart::default() };
+        self.host.client.node_status().set("volume-pressure", part);
     }
 
     /// Erases deleted volumes on the node's file system while that is below a threshold.
@@ -182,7 +248,7 @@ impl Eviction {
         let message = message::low_on((signal, supply), &self.thresholds, &view.pod, &containers);
         victims.insert(uid(&view.pod).to_owned());
         self.host.metrics.pod_evicted(signal.name());
-        self.evict(view, message, true).await;
+        self.evict(view, message, true, 0).await;
         true
     }
 
@@ -203,16 +269,20 @@ impl Eviction {
             }
             if let Some((signal, message)) = storage::measure(&view).await.excess(&view.pod) {
                 self.host.metrics.pod_evicted(signal);
-                self.evict(&view, message, false).await;
+                self.evict(&view, message, false, 0).await;
                 evicted = true;
             }
         }
         evicted
     }
 
-    async fn evict(&self, view: &PodView, message: String, disruption: bool) {
+    async fn evict(&self, view: &PodView, message: String, disruption: bool, grace_period: i64) {
         tracing::info!(pod = name(&view.pod), message, "evicting pod");
-        let kill = Kill { failure: Failure::new("Evicted", message), max_grace_period: Some(0), disruption };
+        let kill = Kill {
+            failure: Failure::new("Evicted", message),
+            max_grace_period: Some(grace_period),
+            disruption,
+        };
         // A worker that has ended needs no eviction.
         let _ = view.events.send(Event::Kill(kill));
         let mut table = self.host.table.subscribe();

@@ -32,6 +32,8 @@ pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
     pub(crate) local_volumes: Store,
+    /// The claims whose writers were evicted, while the disk is short of space.
+    pub(crate) stopped_claims: watch::Sender<BTreeSet<String>>,
     pub(crate) plugins: Option<Plugins>,
     pub(crate) devices: litek8s_devices::Manager,
     pub(crate) objects: Objects,

@@ -221,6 +221,7 @@ impl Kubelet {
             table,
             metrics: KubeletMetrics::default(),
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
+            stopped_claims: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
             state_dir,
             context,

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use http::{Response, StatusCode, Uri};
 use litek8s_client::local_volumes;
 use litek8s_podspec::claim_name;
-use litek8s_podspec::local_path::transfer::{CHECK_PATH, RECEIVE_PATH, SEND_PATH};
+use litek8s_podspec::local_path::transfer::{CHECK_PATH, RECEIVE_PATH, SEND_PATH, STAT_PATH};
 use litek8s_runtime::Sandbox;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -149,6 +149,7 @@ impl PodLookup for Lookup {
             let (request, store) = (transfer::Request::of(uri), self.host()?.local_volumes.clone());
             match uri.path().trim_matches('/') {
                 CHECK_PATH => request.check(store).await,
+                STAT_PATH => Ok(request.stat().await),
                 SEND_PATH => {
                     self.check_unused(&request.claim)?;
                     request.send(store).await

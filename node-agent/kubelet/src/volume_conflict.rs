@@ -62,7 +62,7 @@ pub(crate) fn conflict(
 }
 
 /// The volumes of `other` that are the same as this one of `pod`.
-fn same_storage<'a>(pod: &Pod, volume: &Volume, other: &'a Pod) -> Vec<&'a Volume> {
+pub(crate) fn same_storage<'a>(pod: &Pod, volume: &Volume, other: &'a Pod) -> Vec<&'a Volume> {
     let Some(storage) = Storage::of(pod, volume).filter(|_| namespace(pod) == namespace(other)) else {
         return Vec::new();
     };

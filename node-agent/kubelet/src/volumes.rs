@@ -91,6 +91,8 @@ struct State {
     mounted: BTreeMap<String, MountedVolume>,
     /// The volumes whose last setup has failed.
     failed: BTreeSet<String>,
+    /// The volumes that another pod of the node uses.
+    shared: BTreeSet<String>,
     /// The claims that the node measures itself, by the name of the pod's volume.
     measured: BTreeMap<String, stats::Measured>,
     projector: Option<Projector>,
@@ -185,6 +187,11 @@ impl PodVolumes {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// Names the volumes that another pod uses, whose owners the next setup leaves alone.
+    pub(crate) fn set_shared(&self, volumes: BTreeSet<String>) {
+        self.state().shared = volumes;
     }
 
     pub(crate) fn warn(&self, pod: &Pod, error: VolumeError) {

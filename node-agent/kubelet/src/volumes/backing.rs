@@ -53,7 +53,7 @@ pub(super) enum Backing {
     /// A `local` PersistentVolume.
     Local {
         path: PathBuf,
-        local_path: Option<LocalPath>,
+        local_path: Option<Box<LocalPath>>,
         options: LocalMount,
         read_only: bool,
     },
@@ -105,6 +105,7 @@ impl Backing {
         dir: &PodDir,
         name: String,
         fs_group: Option<(u32, ChangePolicy)>,
+        is_shared: bool,
     ) -> Result<MountedVolume, String> {
         let own = dir.layout().volume(&name)?;
         if let Self::Nfs(export) = &self {
@@ -117,7 +118,7 @@ impl Backing {
         );
         let prepare = move |layout: &Layout| {
             self.open_on_host(layout.state_dir())?;
-            anyhow::Ok(self.prepare(own, fs_group, &|| pod_dir.is_removed())?)
+            anyhow::Ok(self.prepare(own, fs_group, is_shared, &|| pod_dir.is_removed())?)
         };
         let prepared = if is_own { dir.run(prepare).await } else { dir.access(prepare).await };
         let (path, read_only) = prepared.map_err(|error| format!("{error:#}"))?;
@@ -165,6 +166,7 @@ impl Backing {
         self,
         own: PathBuf,
         fs_group: Option<(u32, ChangePolicy)>,
+        is_shared: bool,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(PathBuf, bool), DiskError> {
         let group = fs_group.map(|(gid, _)| FsGroup { gid, read_only: false });
@@ -193,7 +195,10 @@ impl Backing {
                 if let Some((group, (_, policy))) =
                     group.zip(fs_group).filter(|_| !read_only && !done.exists())
                 {
-                    group.apply_until(&path, policy, is_cancelled)?;
+                    // As upstream, the files stay those of the pod that has them already.
+                    if !is_shared {
+                        group.apply_until(&path, policy, is_cancelled)?;
+                    }
                     directory::write_file(&done, b"", 0o600)?;
                 }
                 Ok((path, read_only))

@@ -82,7 +82,7 @@ pub(super) fn backing(volume: &PersistentVolume, read_only: bool, node: &str) ->
         Export::new(source, options, read_only).map(Backing::Nfs)
     } else if let Some(source) = &spec.local {
         let (path, options) = (absolute(&source.path)?, LocalMount::new(source.fs_type.as_deref(), options));
-        Ok(Backing::Local { local_path: LocalPath::of(volume, node), path, options, read_only })
+        Ok(Backing::Local { local_path: LocalPath::of(volume, node).map(Box::new), path, options, read_only })
     } else if let Some(source) = &spec.host_path {
         if !options.is_empty() {
             return Err("a hostPath volume takes no mountOptions: use the type local".to_owned());

@@ -151,7 +151,8 @@ impl PodVolumes {
         public_name: String,
     ) -> Result<MountedVolume, String> {
         let plugin = backing.plugin();
-        let mounted = backing.set_up(&self.dir, volume.name.clone(), fs_group(pod)).await?;
+        let is_shared = self.state().shared.contains(&volume.name);
+        let mounted = backing.set_up(&self.dir, volume.name.clone(), fs_group(pod), is_shared).await?;
         if let Some(plugin) = plugin {
             let source = mounted.path.clone();
             self.dir.publish(move |public| public.bind(plugin, &public_name, &source)).await;

@@ -1,13 +1,15 @@
 //! Holds back the first start of a pod while an earlier one has its volume. A pod waits only for those that were
 //! admitted before it, so no two wait for each other.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::watch;
 
 use super::Desired;
 use crate::pod::{is_ending, uid};
 use crate::table::PodTable;
-use crate::volume_conflict::{conflict, share_storage};
+use crate::volume_conflict::{conflict, same_storage, share_storage};
 use crate::volumes::{PodVolumes, VolumeError, used_volumes};
 
 /// The pods that share storage with one pod. They are read as admission has them, because their workers may not have
@@ -61,4 +63,20 @@ fn has_stopped(pod: &watch::Receiver<Desired>, table: &PodTable) -> bool {
     let is_removed = pod.has_changed().is_err();
     let progress = table.progress(uid(&pod.borrow().pod));
     is_removed || (progress.terminating && progress.stopped)
+}
+
+/// The names of a pod's volumes that another pod has set up, and has not stopped using.
+pub(super) fn shared_volumes(pod: &Pod, table: &PodTable) -> BTreeSet<String> {
+    let mut others = table.all();
+    others.retain(|other| {
+        uid(&other.pod) != uid(pod) && !(other.progress.terminating && other.progress.stopped)
+    });
+    let shared = used_volumes(pod).filter(|volume| {
+        others.iter().any(|other| {
+            // An adopted pod runs before its volumes are set up again.
+            let is_set_up = |name| other.sandbox.is_some() || other.volumes.mounted().contains_key(name);
+            same_storage(pod, volume, &other.pod).into_iter().any(|theirs| is_set_up(&theirs.name))
+        })
+    });
+    shared.map(|volume| volume.name.clone()).collect()
 }

@@ -17,8 +17,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::EarlierPods;
 use super::actions::Done;
+use super::earlier_pods::shared_volumes;
 use crate::config;
 use crate::devices;
+use crate::eviction::check_not_stopped;
 use crate::host::Host;
 use crate::images::note_volume_images;
 use crate::log_files;
@@ -69,7 +71,9 @@ impl Operations {
             })?;
         }
         let free = self.earlier.check(&self.pod, &self.volumes, &self.host.table).await;
+        let free = free.and_then(|()| check_not_stopped(&self.pod, &self.host.stopped_claims.borrow()));
         free.map_err(|error| Failure::new(error.reason, error.message))?;
+        self.volumes.set_shared(shared_volumes(&self.pod, &self.host.table));
         let ready = self.volumes.setup(&self.pod, &self.context, &images).await;
         ready.map_err(|error| Failure::new(error.reason, error.message))
     }

@@ -1,12 +1,14 @@
-//! A `local-path` volume as a pod needs it, and whether its directory may still be created.
+//! A `local-path` volume as a pod needs it, and whether its directory may be used or created.
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::ResourceExt;
-use litek8s_podspec::local_path::{CREATED, LINK, NODE};
+use litek8s_podspec::local_path::inventory::{Generation, PREDECESSORS};
+use litek8s_podspec::local_path::{CREATED, LINK};
 
-use super::store::Store;
+use super::store::{Missing, Store};
 
 /// A PersistentVolume of the class `local-path` on this node.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,6 +16,10 @@ pub(crate) struct LocalPath {
     name: String,
     link: Option<PathBuf>,
     state: State,
+    /// `NAMESPACE/NAME`.
+    claim: String,
+    generation: Generation,
+    predecessors: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -28,15 +34,25 @@ enum State {
 impl LocalPath {
     pub(crate) fn of(volume: &PersistentVolume, node: &str) -> Option<Self> {
         let (name, annotations) = (volume.name_any(), volume.annotations());
-        annotations.get(NODE).filter(|own| *own == node)?;
-        let claim = volume.spec.as_ref()?.claim_ref.as_ref().and_then(|claim| claim.uid.as_deref());
+        let spec = volume.spec.as_ref()?;
+        let generation =
+            Generation::of(annotations, &spec.local.as_ref()?.path).filter(|it| it.node == node)?;
+        let reference = spec.claim_ref.clone().unwrap_or_default();
+        let claim = reference.uid.as_deref();
         let state = match annotations.get(CREATED).map(String::as_str) {
             _ if claim.is_none() || name.strip_prefix("pvc-") != claim => State::Used,
             Some("false") => State::New,
             Some(_) => State::Used,
             None => State::Unknown(volume.creation_timestamp().map_or(i64::MAX, |time| time.0.as_second())),
         };
-        Some(Self { name, link: annotations.get(LINK).map(PathBuf::from), state })
+        Some(Self {
+            name,
+            link: annotations.get(LINK).map(PathBuf::from),
+            state,
+            claim: [reference.namespace, reference.name].map(Option::unwrap_or_default).join("/"),
+            generation,
+            predecessors: annotations.get(PREDECESSORS).cloned(),
+        })
     }
 
     /// Makes its directory `path` ready. Blocks.
@@ -47,18 +63,124 @@ impl LocalPath {
             State::Used => false,
             State::Unknown(provisioned) => store.recording_since().is_ok_and(|since| since <= provisioned),
         };
-        match &self.link {
-            Some(link) => store.open_linked(&self.name, link, path, is_new),
-            None => store.open(&self.name, path, is_new),
+        let Self { name, claim, generation, .. } = self;
+        self.check_newest(&store)?;
+        if !path.exists() {
+            self.check_no_orphan(&store)?;
         }
+        ensure!(
+            !store.is_recreated(name, generation.number, path),
+            "the directory {} was lost and has been made again: when it is complete, `litek8s volume rebind {claim}`",
+            path.display()
+        );
+        let opened = match &self.link {
+            Some(link) => store.open_linked(name, link, path, is_new),
+            None => store.open(name, path, is_new),
+        };
+        // A full system disk keeps no pod from its data.
+        let warn = |error: std::io::Error| tracing::warn!(volume = name, %error, "failed to record a volume, continuing");
+        match opened {
+            Ok(()) => {
+                store.record_generation(&generation.node, name, generation.clone()).unwrap_or_else(warn);
+                store.forget_missing(name).unwrap_or_else(warn);
+                Ok(())
+            }
+            Err(error) if error.is::<Missing>() => {
+                store.record_missing(name, generation.number, path).unwrap_or_else(warn);
+                bail!(
+                    "{error}. If that is lost, unpack a backup into another directory, then `litek8s volume rebind {claim} \
+                     --directory DIR --evict`; with an empty one the application starts without its data"
+                )
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn check_newest(&self, store: &Store) -> anyhow::Result<()> {
+        let Self { name, claim, generation, .. } = self;
+        match store.generation(&generation.node, name).filter(|newest| newest.supersedes(generation)) {
+            Some(newest) => bail!(
+                "the volume has newer data at {}: `litek8s volume rebind {claim} --evict` uses it",
+                newest.location()
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// A restored server may provision a claim before this node has announced its directories, or name a deleted
+    /// volume whose claim was created again since.
+    fn check_no_orphan(&self, store: &Store) -> anyhow::Result<()> {
+        let Self { name, claim, generation, predecessors: Some(known), .. } = self else { return Ok(()) };
+        let inventory = store.inventory(&generation.node);
+        for (volume, entry) in inventory.made_for(&generation.node, claim) {
+            ensure!(
+                volume == name || known.split(',').any(|it| it == volume),
+                "this node has data of a claim of this name: `litek8s volume rebind {claim} --directory {entry} --evict` \
+                 uses it; to start without it, move it out of its folder"
+            );
+        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use std::fs;
+    use std::time::{Duration, SystemTime};
+
+    use litek8s_podspec::local_path::NODE;
+    use litek8s_podspec::local_path::inventory::GENERATION;
+    use serde_json::{Value, from_value, json};
 
     use super::*;
+
+    const ENTRY: &str = "storage/pvc-1_ns_data";
+
+    /// Opens `pvc-1` on a node, and returns the error's text.
+    fn open(state: &Path, node: &str, mut annotations: Value) -> String {
+        annotations[NODE] = json!(node);
+        let volume = json!({"metadata": {"name": "pvc-1", "annotations": annotations},
+            "spec": {"claimRef": {"uid": "1", "namespace": "ns", "name": "data"}, "local": {"path": state.join(ENTRY)}}});
+        let volume = LocalPath::of(&from_value(volume).unwrap(), node).unwrap();
+        volume.open(state, &state.join(ENTRY)).err().map(|error| error.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_copy_that_the_volume_has_left_needs_a_later_generation() {
+        let directory = tempfile::tempdir().unwrap();
+        let (state, moved) = (directory.path(), Generation::parse("5:n2:/new").unwrap());
+        assert_eq!(open(state, "n1", json!({})), "");
+        Store::new(state, None).record_generation("n1", "pvc-1", moved).unwrap();
+        assert!(open(state, "n1", json!({GENERATION: "4"})).contains("newer data at n2:/new"));
+        assert_eq!(open(state, "n1", json!({GENERATION: "6"})), "");
+        assert_eq!(open(state, "renamed", json!({GENERATION: "4"})), "");
+    }
+
+    #[test]
+    fn no_directory_is_created_or_restored_beside_one_that_the_server_did_not_know() {
+        let state = tempfile::tempdir().unwrap();
+        fs::create_dir_all(state.path().join("storage/pvc-0_ns_data")).unwrap();
+        assert!(open(state.path(), "n1", json!({PREDECESSORS: ""})).contains("pvc-0_ns_data --evict"));
+        assert_eq!(open(state.path(), "n1", json!({PREDECESSORS: "pvc-0"})), "");
+        Store::new(state.path(), None).delete("pvc-1", &state.path().join(ENTRY)).unwrap();
+        fs::create_dir(state.path().join("storage/pvc-2_ns_data")).unwrap();
+        assert!(
+            open(state.path(), "n1", json!({CREATED: "true", PREDECESSORS: "pvc-0"}))
+                .contains("pvc-2_ns_data")
+        );
+    }
+
+    #[test]
+    fn a_directory_that_is_made_again_waits_for_the_next_generation() {
+        let state = tempfile::tempdir().unwrap();
+        let open = |generation| open(state.path(), "n1", json!({CREATED: "true", GENERATION: generation}));
+        assert!(open("0").contains("is missing"));
+        let record = fs::File::open(state.path().join("volumes/pvc-1.missing")).unwrap();
+        record.set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+        fs::create_dir_all(state.path().join(ENTRY)).unwrap();
+        assert!(open("0").contains("when it is complete"));
+        assert_eq!(open("1"), "");
+    }
 
     #[test]
     fn a_node_without_records_creates_only_what_cannot_have_had_data() {
@@ -71,7 +193,7 @@ mod tests {
         ] {
             let mut volume: PersistentVolume = from_value(json!({
                 "metadata": {"name": "pvc-1", "creationTimestamp": format!("{year}-01-01T00:00:00Z"), "annotations": {NODE: "n1"}},
-                "spec": {"claimRef": {"uid": claim}},
+                "spec": {"claimRef": {"uid": claim}, "local": {"path": "/"}},
             }))
             .unwrap();
             volume.annotations_mut().extend(created.map(|value| (CREATED.to_owned(), value.to_owned())));

@@ -10,7 +10,7 @@ use super::Store;
 use crate::machine;
 
 /// For all volumes together. The server waits 30 s for an answer.
-const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn unmeasured(store: Store) -> Result<Vec<Directory>, JoinError> {
     spawn_blocking(move || store.list()).await

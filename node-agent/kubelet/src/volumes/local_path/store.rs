@@ -3,8 +3,10 @@
 //! A directory is made once. Its record, the link `STATE_DIR/volumes/VOLUME`, is outside of its folder.
 //! So a missing disk is told from a new volume, and the node knows all folders without a server.
 
+mod generation;
 mod incoming;
 mod linked;
+mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -21,6 +23,7 @@ use litek8s_client::local_volumes::Directory;
 use litek8s_daemon::{files, mounts};
 use litek8s_podspec::local_path::provisioned_for;
 use litek8s_volume::remove::{self, Mounts};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::trash;
@@ -30,6 +33,14 @@ const RECORDS: &str = "volumes";
 /// In it, an empty file that is as old as the records.
 const SINCE: &str = ".since";
 const DEFAULT_FOLDER: &str = "storage";
+
+/// Signals a new record. Each pod opens a store of its own.
+pub(super) static CHANGED: Notify = Notify::const_new();
+
+/// The error for a directory that a volume has had.
+#[derive(Debug, thiserror::Error)]
+#[error("the directory {} is missing: mount its disk", .0.display())]
+pub(super) struct Missing(PathBuf);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Store {
@@ -59,7 +70,10 @@ impl Store {
     pub(crate) fn open(&self, volume: &str, path: &Path, is_new: bool) -> anyhow::Result<()> {
         let is_recorded = self.records.join(volume).is_symlink();
         if !path.is_dir() && !self.restore(path)? {
-            ensure!(is_new && !is_recorded && provisioned_for(path) == Some(volume), missing(path));
+            ensure!(
+                is_new && !is_recorded && provisioned_for(path) == Some(volume),
+                Missing(path.to_owned())
+            );
             self.check_disk(folder_of(path))?;
             litek8s_volume::directory::volume(path, 0o777, None)?;
         }
@@ -75,7 +89,7 @@ impl Store {
         let (folder, exists) = (folder_of(path), path.try_exists()?);
         ensure!(
             provisioned_for(path) == Some(volume) && (!exists || self.folders().contains(folder)),
-            "{} was not made for {volume}: delete it by hand, and give the volume the policy Retain",
+            "{} was not made for {volume}, and is kept: give the volume the policy Retain",
             path.display()
         );
         let lock = self.lock(volume)?;
@@ -202,7 +216,7 @@ impl Store {
             trash.is_dir()
                 || self.found().iter().any(|(_, path)| folder_of(path) == folder)
                 || !self.used_folders().contains(folder),
-            "the disk of {} is missing: mount it; if it is lost, `mkdir -p {}`",
+            "the disk of {} is missing: mount it; if it is lost, `mkdir -p {}` allows new volumes there",
             folder.display(),
             trash.display()
         );
@@ -222,6 +236,7 @@ impl Store {
         files::private_directory(&self.records)?;
         absent(fs::remove_file(&link))?;
         std::os::unix::fs::symlink(path, link)?;
+        CHANGED.notify_one();
         File::open(&self.records)?.sync_all()
     }
 
@@ -232,6 +247,8 @@ impl Store {
         };
         let link = self.records.join(volume);
         if link.read_link().is_ok_and(|target| target == path) {
+            absent(fs::remove_file(self.generation_file(volume)))?;
+            self.forget_missing(volume)?;
             absent(fs::remove_file(link))
         } else {
             Ok(())
@@ -272,14 +289,6 @@ pub(crate) fn check_mounted(directory: &Path) -> anyhow::Result<()> {
         Some(point) => bail!("/etc/fstab has a disk for {} that is not mounted", point.display()),
         None => Ok(()),
     }
-}
-
-fn missing(directory: &Path) -> String {
-    format!(
-        "the directory {0} is missing: mount its disk or put its data there; to start without the data, \
-         `mkdir -p -m 777 {0}`",
-        directory.display()
-    )
 }
 
 fn folder_of(path: &Path) -> &Path {

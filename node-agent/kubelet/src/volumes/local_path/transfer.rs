@@ -12,11 +12,13 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::{StreamExt, stream};
 use http::{StatusCode, Uri};
-use litek8s_podspec::local_path::transfer::Progress;
+use litek8s_podspec::local_path::transfer::{Progress, Stat};
 use litek8s_volume::archive::{self, Counters};
+use litek8s_volume::usage::{self, Usage};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use super::report::MEASURE_TIMEOUT;
 use super::store::Store;
 use crate::streams::{ByteStream, Refusal};
 use crate::volumes::pod_dir::blocking;
@@ -34,6 +36,8 @@ pub(crate) struct Request {
     volume: String,
     entry: PathBuf,
     directory: PathBuf,
+    needed: Usage,
+    measure: bool,
     /// `NAMESPACE/NAME`.
     pub(crate) claim: String,
 }
@@ -48,20 +52,42 @@ impl Request {
             volume: get("volume"),
             entry: get("path").into(),
             directory: get("directory").into(),
+            needed: Usage {
+                bytes: get("bytes").parse().unwrap_or(0),
+                inodes: get("inodes").parse().unwrap_or(0),
+            },
+            measure: get("measure") == "true",
             claim: get("claim"),
         }
     }
 
     pub(crate) async fn check(self, store: Store) -> Result<ByteStream, Refusal> {
-        let checked = blocking(move || store.check_vacant(&self.volume, &self.entry, &self.directory)).await;
+        let checked = blocking(move || {
+            store.check_vacant(&self.volume, &self.entry, &self.directory)?;
+            anyhow::Ok(Store::check_room(&self.entry, self.needed)?)
+        })
+        .await;
         checked.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, format!("{error:#}")))?;
         Ok(stream::empty().boxed())
+    }
+
+    pub(crate) async fn stat(self) -> ByteStream {
+        let (mut stat, path) = (Stat::default(), self.entry.clone());
+        stat.is_directory = blocking(move || path.is_dir()).await;
+        if self.measure
+            && let Ok(Ok(used)) =
+                timeout(MEASURE_TIMEOUT, blocking(move || usage::measure(&self.entry))).await
+        {
+            (stat.bytes, stat.inodes) = (used.bytes, used.inodes);
+        }
+        stream::iter([serde_json::to_vec(&stat).map(Bytes::from).map_err(io::Error::other)]).boxed()
     }
 
     pub(crate) async fn send(self, store: Store) -> Result<ByteStream, Refusal> {
         let Self { volume, entry, .. } = self;
         let known = blocking(move || store.list()).await;
-        if !known.iter().any(|it| it.volume == volume && it.location.as_ref() == Some(&entry)) {
+        // A directory to which it was rebound may have the name of another volume.
+        if !known.iter().any(|it| it.path == entry && it.location.as_ref() == Some(&entry)) {
             return Err(Refusal::new(
                 StatusCode::BAD_REQUEST,
                 format!("{volume} is not at {}", entry.display()),

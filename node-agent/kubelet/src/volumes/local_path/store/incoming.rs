@@ -40,7 +40,7 @@ impl Store {
             linked::check(entry, directory)?;
         }
         match [directory, entry].into_iter().find(|path| path.symlink_metadata().is_ok()) {
-            Some(path) => bail!("{} exists: rename or remove it", path.display()),
+            Some(path) => bail!("{} exists, and may have data: move it out of its folder", path.display()),
             None => Ok(()),
         }
     }
@@ -57,40 +57,51 @@ impl Store {
         }
         let own = recorded.get(volume).filter(|own| provisioned_for(own) == Some(volume));
         if let Some(own) = own.filter(|own| *own != entry && own.exists()) {
-            bail!("this node has the volume at {}: rename or remove that", own.display());
+            bail!("this node has the volume at {}: move that out of its folder", own.display());
         }
         self.check_disk(folder_of(entry))
     }
 
-    /// Fails if a folder has no room for a tree. Its trash is erased only if that makes enough.
-    fn make_room(&self, folder: &Path, needed: Usage) -> io::Result<()> {
-        let lack = |freed: Usage| -> io::Result<Option<String>> {
-            let FileSystem { bytes, inodes, .. } = machine::file_system(folder)?;
-            let spare =
-                (bytes.available + freed.bytes).saturating_sub((bytes.capacity / 20).min(MAX_RESERVE));
-            let spare_inodes = (inodes.available + freed.inodes).saturating_sub(inodes.capacity / 20);
-            Ok(if spare < needed.bytes {
-                Some(format!("{} for {}", describe_size(spare), describe_size(needed.bytes)))
-            } else {
-                // Btrfs reports none.
-                (inodes.capacity > 0 && spare_inodes < needed.inodes)
-                    .then(|| format!("{spare_inodes} inodes for {} files", needed.inodes))
-            })
-        };
-        if lack(Usage::default())?.is_none() {
-            return Ok(());
-        }
-        if let Some(lack) = lack(usage::measure(&trash::directory(folder)).unwrap_or_default())? {
+    /// Fails if the folder of `entry` has no room for a tree, even without its trash. The folder need not exist.
+    pub(crate) fn check_room(entry: &Path, needed: Usage) -> io::Result<()> {
+        let folder = folder_of(entry);
+        if lack(folder, needed, Usage::default())?.is_some()
+            && let Some(lack) =
+                lack(folder, needed, usage::measure(&trash::directory(folder)).unwrap_or_default())?
+        {
             return Err(io::Error::other(format!(
                 "the disk of {} is too full: it has {lack}",
                 folder.display()
             )));
         }
-        self.collect_garbage(self.expiry_time(), |it| {
-            it == folder && matches!(lack(Usage::default()), Ok(Some(_)))
-        });
         Ok(())
     }
+
+    /// Erases as much trash as a tree at `entry` needs, and none if that does not make enough room.
+    fn make_room(&self, entry: &Path, needed: Usage) -> io::Result<()> {
+        Self::check_room(entry, needed)?;
+        let is_short =
+            |it: &Path| it == folder_of(entry) && matches!(lack(it, needed, Usage::default()), Ok(Some(_)));
+        if is_short(folder_of(entry)) {
+            self.collect_garbage(self.expiry_time(), is_short);
+        }
+        Ok(())
+    }
+}
+
+/// What a folder's disk has, if that and `freed` are less than `needed`.
+fn lack(folder: &Path, needed: Usage, freed: Usage) -> io::Result<Option<String>> {
+    let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(folder);
+    let FileSystem { bytes, inodes, .. } = machine::file_system(existing)?;
+    let spare = (bytes.available + freed.bytes).saturating_sub((bytes.capacity / 20).min(MAX_RESERVE));
+    let spare_inodes = (inodes.available + freed.inodes).saturating_sub(inodes.capacity / 20);
+    Ok(if spare < needed.bytes {
+        Some(format!("{} for {}", describe_size(spare), describe_size(needed.bytes)))
+    } else {
+        // Btrfs reports none.
+        (inodes.capacity > 0 && spare_inodes < needed.inodes)
+            .then(|| format!("{spare_inodes} inodes for {} files", needed.inodes))
+    })
 }
 
 impl Lock {
@@ -115,9 +126,7 @@ impl Lock {
         }
         let data = self.partial(entry).join("data");
         let received = files::private_directory(folder_of(&data))
-            .and_then(|()| {
-                archive::receive(input, &data, &|size| store.make_room(folder_of(entry), size), counters)
-            })
+            .and_then(|()| archive::receive(input, &data, &|size| store.make_room(entry, size), counters))
             .and_then(|()| give_up_older_copies(entry))
             .and_then(|()| trash::rename(&data, entry));
         received.and(self.discard_partial(entry))?;

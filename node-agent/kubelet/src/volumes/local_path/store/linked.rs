@@ -13,7 +13,7 @@ use anyhow::{Context, ensure};
 use litek8s_daemon::files;
 use litek8s_podspec::local_path::provisioned_for;
 
-use super::{Store, folder_of, in_trash, missing, trash};
+use super::{Missing, Store, folder_of, in_trash, trash};
 use crate::disk::entries;
 
 /// Two pods may start with one volume.
@@ -44,7 +44,7 @@ impl Store {
                 File::open(folder_of(entry))?.sync_all()?;
             }
         }
-        ensure!(directory.is_dir(), missing(directory));
+        ensure!(directory.is_dir(), Missing(directory.to_owned()));
         self.open(volume, entry, false)
     }
 }
