@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use kube::Client;
 use kube::client::Body;
 use litek8s_daemon::message::readable;
+use litek8s_podspec::local_path::transfer::{STAT_PATH, Stat};
 use serde::de::DeserializeOwned;
 
 /// For an answer that needs no disk.
@@ -17,6 +18,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Busy(String);
+
+/// The error of a node that does not know a request.
+#[derive(Debug, thiserror::Error)]
+#[error("its agent is older than 0.2.0")]
+struct Unsupported;
+
+/// What a node has at a path; `None` from an agent before 0.3.0.
+pub(crate) async fn stat(client: &Client, node: &str, path: &str, measure: bool) -> Result<Option<Stat>> {
+    let query = [("path", path), ("measure", if measure { "true" } else { "false" })];
+    match post(client, node, STAT_PATH, &query, Body::empty()).await {
+        Ok(body) => Ok(Some(serde_json::from_slice(&body.collect_bytes().await?)?)),
+        Err(error) if error.is::<Unsupported>() => Ok(None),
+        Err(error) => Err(error.context(format!("failed to examine {path} on {node}"))),
+    }
+}
 
 pub(crate) async fn get<T: DeserializeOwned>(client: &Client, node: &str, path: &str) -> Result<T> {
     // The server takes 20 s to notice that a connection is dead.
@@ -51,9 +67,7 @@ async fn send(client: &Client, method: Method, node: &str, path: &str, body: Bod
     let text = readable(&String::from_utf8_lossy(&body)).into_owned();
     Err(match (of_server, code) {
         (Some(message), _) => anyhow!("{}", readable(&message)),
-        (None, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) => {
-            anyhow!("its agent is older than 0.2.0")
-        }
+        (None, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) => Unsupported.into(),
         (None, StatusCode::CONFLICT) => Busy(text).into(),
         (None, _) => anyhow!(text),
     })

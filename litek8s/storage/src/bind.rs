@@ -13,8 +13,11 @@ use kube::{Api, Client, ResourceExt};
 use litek8s_cli::is_name;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_podspec::local_path;
+use litek8s_podspec::local_path::inventory::GENERATION;
 use serde_json::{Value, json};
 
+use crate::agent;
+use crate::generations::Generations;
 use crate::inventory::{self, Data, Volume};
 
 const K3S_DIRECTORY: &str = "/var/lib/rancher/k3s";
@@ -72,20 +75,22 @@ impl Restore {
         let volume = self.choose(&all)?;
         let last = || Claim::parse(volume.claim.as_deref()?).ok();
         let claim = self.claim.or_else(last).context("its last claim is not known: give --claim")?;
-        claim.check_free(client, &all, Some(&volume.name)).await?;
+        claim.check_free(client, &all, Some(&volume.name), (&volume.node, &volume.path)).await?;
         if volume.phase.is_some() {
             reserve_again(client, &volume.name, &claim).await?;
         } else if let Some(other) =
             all.iter().find(|other| other.name == volume.name && other.phase.is_some())
         {
             bail!(
-                "{} is on {}: to use its copy on {}, delete its claim and its PersistentVolume first, and give --node",
+                "{} is on {}: to use its copy on {2}, bind it to a claim, and run `litek8s volume rebind {claim} --node {2} --evict`",
                 volume.name,
                 other.node,
                 volume.node
             );
         } else {
-            create(client, json!({"name": volume.name}), &volume.node, &volume.path, &claim).await?;
+            let generation = Generations::read(client).await?.next(&volume.name, 0).to_string();
+            let metadata = json!({"name": volume.name, "annotations": {GENERATION: generation}});
+            create(client, metadata, &volume.node, &volume.path, &claim).await?;
         }
         if volume.data == Data::Trash {
             wait_until_restored(client, volume).await?;
@@ -98,12 +103,19 @@ impl Restore {
         let wanted = &self.volume;
         let named =
             all.iter().filter(|volume| volume.name == *wanted || volume.claim.as_ref() == Some(wanted));
-        let (bound, free): (Vec<_>, Vec<_>) = named
+        let (bound, mut free): (Vec<_>, Vec<_>) = named
             .filter(|volume| self.node.as_ref().is_none_or(|node| *node == volume.node))
             .partition(|volume| volume.phase.as_deref() == Some("Bound") && volume.data != Data::Trash);
+        if free.iter().any(|volume| !volume.superseded) {
+            free.retain(|volume| !volume.superseded);
+        }
         match free[..] {
             [] if bound.is_empty() => bail!("no node has a volume {wanted:?}: see `litek8s volume list`"),
             [] => bail!("{wanted} is bound, and no node has an earlier volume of it"),
+            [volume] if volume.superseded && self.node.is_none() => bail!(
+                "{0} has only an older copy of {wanted}: to use it without the newer data, give --node {0}",
+                volume.node
+            ),
             [volume] if matches!(volume.data, Data::Present | Data::Trash) => Ok(volume),
             [volume] => bail!("{} does not report the directory {:?}", volume.node, volume.path),
             _ => {
@@ -118,27 +130,21 @@ impl Restore {
 impl Import {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let Self { directory, node, claim } = self;
-        ensure!(
-            directory.to_str().is_some_and(local_path::is_absolute) && directory.parent().is_some(),
-            "{directory:?} must be an absolute path below /, without .."
-        );
+        check_path(&directory)?;
         let claim = claim.resolve(client).await?;
         let all = inventory::read(client, UNMEASURED_PATH).await?;
-        let overlaps = |volume: &&Volume| {
-            volume
-                .directory
-                .iter()
-                .chain([&volume.path])
-                .any(|path| path.starts_with(&directory) || directory.starts_with(path))
-        };
-        if let Some(other) = all.iter().filter(|volume| volume.node == node).find(overlaps) {
+        if let Some(other) =
+            all.iter().filter(|volume| volume.node == node).find(|volume| volume.overlaps(&directory))
+        {
             bail!("{directory:?} has files of the volume {0}: use `litek8s volume restore {0}`", other.name);
         }
-        ensure!(
-            !directory.iter().any(|part| part == ".trash"),
-            "the trash is erased: use `litek8s volume restore`"
-        );
-        claim.check_free(client, &all, None).await?;
+        claim.check_free(client, &all, None, (&node, &directory)).await?;
+        self::node(client, &node).await?;
+        match agent::stat(client, &node, &directory.to_string_lossy(), false).await {
+            Ok(Some(found)) => ensure!(found.is_directory, "{node} has no directory {directory:?}"),
+            Ok(None) => eprintln!("warning: the agent of {node} is too old to check the directory"),
+            Err(error) => eprintln!("warning: {error:#}; importing it unchecked"),
+        }
         claim.announce(
             &create(client, json!({"generateName": local_path::IMPORTED_PREFIX}), &node, &directory, &claim)
                 .await?,
@@ -175,14 +181,22 @@ impl Claim {
         Ok(Self { namespace: namespace.to_owned(), name: self.name.clone() })
     }
 
-    /// Fails if the claim has, or is going to get, another volume than `own`.
-    async fn check_free(&self, client: &Client, all: &[Volume], own: Option<&String>) -> Result<()> {
+    /// Fails if the claim has, or is going to get, another volume than `own`, which is at `path`.
+    async fn check_free(
+        &self,
+        client: &Client,
+        all: &[Volume],
+        own: Option<&String>,
+        (node, path): (&str, &Path),
+    ) -> Result<()> {
         let key = self.to_string();
         let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &self.namespace);
         let bound = claims.get_opt(&self.name).await?.and_then(|claim| claim.spec?.volume_name);
         if let Some(other) = bound.filter(|other| !other.is_empty() && Some(other) != own) {
             bail!(
-                "the claim {key} has the volume {other}: stop its pods and delete it first, or give another --claim"
+                "the claim {key} has the volume {other}: give another --claim, or keep both and change over with \
+                 `litek8s volume rebind {key} --node {node} --directory {} --evict`",
+                path.display()
             );
         }
         let mut reserved =
@@ -210,6 +224,19 @@ impl Claim {
     }
 }
 
+/// Fails unless a volume can stay at this path.
+pub(crate) fn check_path(directory: &Path) -> Result<()> {
+    ensure!(
+        directory.to_str().is_some_and(local_path::is_absolute) && directory.parent().is_some(),
+        "{directory:?} must be an absolute path below /, without .."
+    );
+    ensure!(
+        !directory.iter().any(|part| part == ".trash"),
+        "the trash is erased: use `litek8s volume restore`"
+    );
+    Ok(())
+}
+
 pub(crate) async fn node(client: &Client, name: &str) -> Result<Node> {
     let found = if is_name(name) { Api::<Node>::all(client.clone()).get_opt(name).await? } else { None };
     found.with_context(|| format!("there is no node {name:?}: see `kubectl get nodes`"))
@@ -224,7 +251,7 @@ async fn create(
     claim: &Claim,
 ) -> Result<String> {
     let found = self::node(client, node).await?;
-    metadata["annotations"] = json!({local_path::NODE: node});
+    metadata["annotations"][local_path::NODE] = json!(node);
     metadata["finalizers"] = json!([local_path::FINALIZER]);
     let volume: PersistentVolume = serde_json::from_value(json!({
         "metadata": metadata,

@@ -1,7 +1,7 @@
 //! Joins the PersistentVolumes with the directories that their nodes report.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
@@ -10,10 +10,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
+use litek8s_podspec::local_path::inventory::Generation;
 use litek8s_podspec::local_path::{self, transfer};
 use serde::Serialize;
 
 use crate::agent;
+use crate::generations::Generations;
 
 /// What a node has of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -22,7 +24,7 @@ pub(crate) enum Data {
     Trash,
     /// It was there before.
     Missing,
-    /// The node has never mounted it.
+    /// No pod has ever mounted it.
     Unused,
     /// The node does not answer.
     Unknown,
@@ -44,6 +46,11 @@ pub(crate) struct Volume {
     /// `None` without a PersistentVolume.
     pub(crate) phase: Option<String>,
     pub(crate) data: Data,
+    /// Whether the volume has a newer copy elsewhere.
+    pub(crate) superseded: bool,
+    /// Whether its PersistentVolume says that it has had a directory.
+    #[serde(skip)]
+    had_data: bool,
     pub(crate) expires: Option<Time>,
     pub(crate) used_bytes: Option<u64>,
     pub(crate) available_bytes: Option<u64>,
@@ -69,7 +76,23 @@ pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
     // After the nodes, so that a volume which is made meanwhile is no orphan.
     let objects =
         litek8s_client::list(client, Selector::all()).await.context("failed to list the volumes")?;
-    Ok(join(&objects, reports))
+    let (mut volumes, generations) = (join(&objects, reports), Generations::of(&nodes));
+    for volume in &mut volumes {
+        let path = volume.path.to_string_lossy();
+        let target = Some(generations.resolve(&volume.node, &path)).filter(|target| *target != path);
+        volume.directory = volume.directory.take().or(target.map(PathBuf::from));
+        // The nodes learn of a generation after the server.
+        let stored =
+            objects.iter().find(|it| it.metadata.name.as_ref() == Some(&volume.name)).and_then(generation_of);
+        let newest = stored.iter().chain(generations.newest(&volume.name)).max_by_key(|it| it.number);
+        volume.superseded = newest
+            .is_some_and(|it| it.number > 0 && it.location() != transfer::Location::new(&volume.node, &path));
+    }
+    Ok(volumes)
+}
+
+pub(crate) fn generation_of(volume: &PersistentVolume) -> Option<Generation> {
+    Generation::of(volume.annotations(), &volume.spec.as_ref()?.local.as_ref()?.path)
 }
 
 pub(crate) async fn directories(client: &Client, node: &str, report: &str) -> Result<Vec<Directory>> {
@@ -85,7 +108,9 @@ pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<String> {
 fn join(objects: &[PersistentVolume], reports: BTreeMap<String, Vec<Directory>>) -> Vec<Volume> {
     let mut volumes: Vec<Volume> = objects.iter().filter_map(Volume::of_object).collect();
     for (node, directories) in reports {
-        volumes.iter_mut().filter(|volume| volume.node == node).for_each(|volume| volume.data = Data::Unused);
+        for volume in volumes.iter_mut().filter(|volume| volume.node == node) {
+            volume.data = if volume.had_data { Data::Missing } else { Data::Unused };
+        }
         for directory in directories {
             let is_same = |volume: &Volume| volume.node == node && volume.path == directory.path;
             if directory.location.is_some() && !volumes.iter().any(is_same) {
@@ -110,6 +135,8 @@ impl Volume {
             moving_to: None,
             phase: None,
             data,
+            superseded: false,
+            had_data: false,
             expires: None,
             used_bytes: None,
             available_bytes: None,
@@ -124,6 +151,7 @@ impl Volume {
             object.status.as_ref().and_then(|status| status.phase.clone()).or(Some("Pending".to_owned()));
         Some(Self {
             phase,
+            had_data: object.annotations().get(local_path::CREATED).is_some_and(|it| it == "true"),
             directory: link.map(|_| path.into()),
             moving_to: target.map(|it| it.node.to_owned()),
             ..Self::new(object.name_any(), node, link.unwrap_or(path).into(), claim_of(object))
@@ -136,6 +164,16 @@ impl Volume {
             .strip_prefix(&format!("{}_", directory.volume))
             .map(|claim| claim.replacen('_', "/", 1));
         Self::new(directory.volume.clone(), node, directory.path.clone(), claim)
+    }
+
+    /// Its entry, and where that leads.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.directory.iter().chain([&self.path])
+    }
+
+    /// Whether it has files in common with a directory of its node.
+    pub(crate) fn overlaps(&self, directory: &Path) -> bool {
+        self.paths().any(|path| path.starts_with(directory) || directory.starts_with(path))
     }
 
     fn observe(&mut self, directory: &Directory) {

@@ -2,6 +2,7 @@
 
 mod agent;
 mod bind;
+mod generations;
 mod inventory;
 mod list;
 mod other;
@@ -31,8 +32,10 @@ enum Action {
     Restore(bind::Restore),
     /// Make a directory of a node the volume of a claim; it stays where it is, and is never deleted
     Import(bind::Import),
-    /// Move a claim's volume to another node; after an interruption, run it again or cancel it
+    /// Move a claim's volume to another node; a move that fails is undone
     Move(transfer::Move),
+    /// Give a bound claim its newest copy, another directory or a renamed node; nothing is copied or deleted
+    Rebind(transfer::Rebind),
 }
 
 impl Command {
@@ -51,6 +54,7 @@ impl Command {
                 Action::Restore(restore) => restore.run(&client).await,
                 Action::Import(import) => import.run(&client).await,
                 Action::Move(transfer) => transfer.run(&client).await,
+                Action::Rebind(rebind) => rebind.run(&client).await,
             };
             finished.map_err(litek8s_cli::advise)
         })

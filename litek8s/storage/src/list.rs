@@ -61,6 +61,7 @@ fn row(row: &Row) -> [String; 8] {
 
 fn local_path_cells(volume: &Volume) -> [Option<String>; 8] {
     let without_object = if volume.expires.is_some() { "Deleted" } else { "Orphan" };
+    let older = if volume.superseded { " (older copy)" } else { "" };
     let until = volume.expires.as_ref().map(|time| format!(" until {:.0}", time.0)).unwrap_or_default();
     [
         volume.claim.clone(),
@@ -71,7 +72,7 @@ fn local_path_cells(volume: &Volume) -> [Option<String>; 8] {
             .map(|node| format!("Moving to {node}"))
             .or(volume.phase.clone())
             .or(Some(without_object.to_owned())),
-        Some(format!("{:?}{until}", volume.data)),
+        Some(format!("{:?}{until}{older}", volume.data)),
         volume.used_bytes.map(describe_size),
         volume.available_bytes.map(describe_size),
         Some(volume.name.clone()),

@@ -3,23 +3,29 @@
 
 mod copy;
 mod pods;
+mod rebind;
 mod target;
 mod volume;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_podspec::local_path::transfer::Location;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::agent::Busy;
-use crate::bind::Claim;
+use crate::bind::{self, Claim};
+use crate::generations::Generations;
 use crate::inventory;
+pub(crate) use rebind::Rebind;
 use volume::Volume;
 
 /// How far apart a busy node is asked.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the server is tried to undo a move.
+const UNDO_TIMEOUT: Duration = Duration::from_secs(60);
 /// How soon a copy ends after another command has cancelled it.
 const CANCEL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often, and how far apart, the volume is read until its obsolete copy is gone.
@@ -49,6 +55,9 @@ impl Move {
     pub(crate) async fn run(mut self, client: &Client) -> Result<()> {
         self.claim = self.claim.resolve(client).await?;
         let (claim, mut volume) = (&self.claim, Volume::of_claim(client, &self.claim).await?);
+        if let Some(newer) = volume.newer_copy(&Generations::read(client).await?) {
+            bail!("{claim} has newer data at {newer}: first run `litek8s volume rebind {claim} --evict`");
+        }
         match (self.to.as_deref().filter(|_| !self.cancel), volume.target()) {
             (None, None) => {}
             (None, Some(_)) => cancel(client, &mut volume).await?,
@@ -91,27 +100,29 @@ impl Move {
             "{source} is missing, or no pod has mounted it yet: see `litek8s volume list`"
         );
         let entry = target::choose(client, volume, &self.claim, node, self.folder.as_deref()).await?;
+        pods::check_fit(client, &self.claim, &bind::node(client, node).await?).await?;
         pods::check(client, &self.claim, self.evict).await?;
         volume.begin(Location::new(node, &entry)).await
     }
 
     async fn finish(&self, client: &Client, volume: &mut Volume) -> Result<()> {
         let (claim, observed) = (&self.claim, volume.clone());
+        let mut terminate = signal(SignalKind::terminate())?;
         let copied = tokio::select! {
             copied = self.copy(client, &observed) => copied,
-            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
+            _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
+            _ = terminate.recv() => Err(anyhow!("terminated")),
             () = cancellation(observed.clone()) => bail!("another command has ended this move"),
         };
-        if let Err(error) = copied {
-            bail!(
-                "{error:#}\nThe volume still belongs to {}, and the claim's pods wait. Run this again, or \
-                 `litek8s volume move {claim} --cancel`",
-                volume.location().node
-            );
+        let committed = match copied {
+            Ok(()) => volume.commit().await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = committed {
+            return Err(undo(client, volume, claim, error).await);
         }
-        volume.commit().await.context("failed to switch the volume; run this again")?;
         if !observed.is_provisioned() {
-            println!("the imported directory {} stays; delete it yourself", observed.location());
+            println!("the imported directory {} stays, and gets no more writes", observed.location());
         }
         Ok(())
     }
@@ -138,9 +149,34 @@ impl Move {
     }
 }
 
+/// Cancels a move that has failed with `error`, and adds to that what has become of the volume.
+async fn undo(client: &Client, volume: &mut Volume, claim: &Claim, error: anyhow::Error) -> anyhow::Error {
+    let attempts = async {
+        loop {
+            match volume.is_still_moving().await {
+                Ok(false) => break "The move has ended: see `litek8s volume list`".to_owned(),
+                Ok(true) if cancel(client, volume).await.is_ok() => {
+                    break format!(
+                        "The volume stays on {}, and its pods can start again",
+                        volume.location().node
+                    );
+                }
+                Ok(true) | Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+        }
+    };
+    let outcome = tokio::time::timeout(UNDO_TIMEOUT, attempts).await.unwrap_or_else(|_| {
+        format!("The claim's pods still wait. Run this again, or `litek8s volume move {claim} --cancel`")
+    });
+    anyhow!("{error:#}\n{outcome}")
+}
+
 /// A finished copy is deleted only if the source is seen to exist.
 async fn cancel(client: &Client, volume: &mut Volume) -> Result<()> {
     let (source, Some(target)) = (volume.location(), volume.target()) else { return Ok(()) };
+    if source == target {
+        return volume.cancel(None).await;
+    }
     let is_redundant =
         matches!(exists(client, source).await, Ok(true)) || matches!(exists(client, target).await, Ok(false));
     if !is_redundant {
@@ -174,6 +210,6 @@ async fn wait_for_cleanup(volume: &mut Volume) -> Result<()> {
     }
     let Some(Location { node, .. }) = volume.obsolete() else { return Ok(()) };
     bail!(
-        "{node} has not removed its copy yet, and does so when it can; if it is lost, `kubectl delete node {node}`"
+        "{node} has not removed its copy yet, and does so when it can; if it is gone for good, `kubectl delete node {node}`"
     )
 }

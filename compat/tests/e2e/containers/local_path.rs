@@ -98,6 +98,8 @@ fn a_directory_is_imported(cluster: &Cluster, state: &str) -> Result<()> {
     delete_claim(cluster, "Released Present")?;
     cluster.kubectl.ok(&["delete", "pv", "--all", "--timeout=90s"])?;
     await_listed(cluster, "default/data node-1 Orphan Present")?;
+    let refusal = volume(cluster, &import).err().context("a missing directory was imported")?;
+    ensure!(refusal.to_string().contains("has no directory"), "{refusal}");
     on_node(cluster, &format!("mv {state}/storage/pvc-* {state}/mine"))?;
     apply_claim(cluster)?;
     volume(cluster, &import)?;

@@ -36,31 +36,33 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     ensure!(cluster.kubectl.ok(&["get", "--raw", "/api/v1/nodes/node-2/proxy/volumes/receive"]).is_err());
 
     shell(&cluster, 2, "mkdir /run/small && mount -t tmpfs -o size=8m small /run/small")?;
+    let uid = cluster.pod("db-0").get("{.metadata.uid}")?;
     refused(&cluster, "move default/data-db-0 --to node-2 --folder /run/small --evict", "too full")?;
+    ensure!(cluster.pod("db-0").get("{.metadata.uid}{.metadata.deletionTimestamp}")? == uid);
+
+    let there = format!("{there} --evict");
+    drop(Paused::while_copying(&cluster, &there)?);
     cluster.pod("db-0").await_event("FailedScheduling", "is being moved to node-2")?;
     // A finished copy outlasts the cancellation if its source is gone.
     let entry = shell(&cluster, 1, "mv $F/default $F/away && basename $F/pvc-*")?;
-    shell(&cluster, 2, &format!("mkdir /run/small/{entry}"))?;
+    shell(&cluster, 2, &format!("mkdir $F/{entry}"))?;
     volume(&cluster, "move default/data-db-0 --cancel")?;
     await_listed(&cluster, "node-2 Orphan Present")?;
-    shell(&cluster, 2, "rmdir /run/small/pvc-*")?;
+    shell(&cluster, 2, "rmdir $F/pvc-*")?;
     shell(&cluster, 1, "mv $F/away $F/default")?;
     await_pod_on("node-1").context("a source that is back")?;
-    refused(&cluster, "move default/data-db-0 --to node-2 --folder /run/small --evict", "too full")?;
-    volume(&cluster, "move default/data-db-0 --cancel")?;
-    await_pod_on("node-1").context("a cancelled move")?;
 
-    let there = format!("{there} --evict");
     drop(Paused::while_copying(&cluster, &there)?);
     await_listed(&cluster, "node-1 Moving to node-2 Present")?;
     let paused = Paused::while_copying(&cluster, &there)?;
     cluster.lab.kill(Role::Agent, &Member::Node(1))?;
     paused.fails()?;
     cluster.lab.revive().await?;
-    await_listed(&cluster, "node-1 Moving to node-2 Present")?;
+    await_pod_on("node-1").context("a failed move")?;
     let paused = Paused::while_copying(&cluster, &there)?;
     cluster.lab.reboot(&Member::Node(2)).await?;
     paused.fails()?;
+    await_pod_on("node-1").context("a move whose target has rebooted")?;
 
     within(Duration::from_secs(90), "the move", || volume(&cluster, &there))?;
     cluster.lab.reboot(&Member::Node(2)).await?;

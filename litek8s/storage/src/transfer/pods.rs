@@ -1,10 +1,10 @@
 //! The pods that have a claim. Only their node knows when they have ended, so nothing here waits.
 
 use anyhow::{Result, bail, ensure};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use kube::api::{EvictParams, ListParams, PostParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_podspec::{claim_name, is_terminal};
+use litek8s_podspec::{claim_name, is_terminal, matches_node, untolerated};
 
 use crate::bind::Claim;
 
@@ -16,6 +16,27 @@ pub(super) async fn check(client: &Client, claim: &Claim, may_evict: bool) -> Re
         evict_one(&api, &pod, true).await?;
     }
     Ok(())
+}
+
+/// Fails if the claim has pods, and none of them could run on `node`. One is enough: the others may be of an older template.
+pub(super) async fn check_fit(client: &Client, claim: &Claim, node: &Node) -> Result<()> {
+    let pods = with_claim(&Api::namespaced(client.clone(), &claim.namespace), claim, "").await?;
+    let obstacles: Option<Vec<String>> = pods.iter().map(|pod| obstacle(pod.spec.as_ref()?, node)).collect();
+    match pods.iter().zip(obstacles.unwrap_or_default()).next() {
+        Some((pod, obstacle)) => {
+            bail!("the pod {} could not follow to {}: {obstacle}", pod.name_any(), node.name_any())
+        }
+        None => Ok(()),
+    }
+}
+
+/// A node that is cordoned, not ready or under pressure has a taint too.
+fn obstacle(pod: &PodSpec, node: &Node) -> Option<String> {
+    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
+    if let Some(taint) = untolerated(pod, taints, &["NoSchedule", "NoExecute"]).next() {
+        return Some(format!("it does not tolerate the taint {}", taint.key));
+    }
+    (!matches_node(pod, node)).then(|| "change its nodeSelector or node affinity first".to_owned())
 }
 
 /// Fails if a pod has come to a node since the move began. It waits for the move, which must not wait for it.
@@ -57,7 +78,11 @@ async fn evict_one(api: &Api<Pod>, pod: &Pod, dry_run: bool) -> Result<()> {
 
 /// Those on a node that are not ending.
 async fn users(api: &Api<Pod>, claim: &Claim) -> Result<Vec<Pod>> {
-    let mut pods = api.list(&ListParams::default().fields("spec.nodeName!=")).await?.items;
+    with_claim(api, claim, "spec.nodeName!=").await
+}
+
+async fn with_claim(api: &Api<Pod>, claim: &Claim, fields: &str) -> Result<Vec<Pod>> {
+    let mut pods = api.list(&ListParams::default().fields(fields)).await?.items;
     pods.retain(|pod| {
         let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         !is_terminal(pod)

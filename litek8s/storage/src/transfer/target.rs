@@ -12,7 +12,7 @@ use super::volume::Volume;
 use crate::agent;
 use crate::bind::{self, Claim};
 
-/// The volume's entry on `node`, which has confirmed that nothing is there.
+/// The volume's entry on `node`, which has confirmed that nothing is there, and that it has room.
 pub(super) async fn choose(
     client: &Client,
     volume: &Volume,
@@ -30,7 +30,17 @@ pub(super) async fn choose(
     ensure!(local_path::is_absolute(&folder), "{folder:?} must be an absolute path without ..");
     let entry = local_path::entry(&folder, &volume.name, &claim.namespace, &claim.name);
     let directory = volume.directory_at(&entry);
-    let query = [("volume", &*volume.name), ("path", &*entry), ("directory", &*directory)];
+    let source = volume.location();
+    let size =
+        agent::stat(client, source.node, &volume.directory_at(source.path), true).await?.unwrap_or_default();
+    let [bytes, inodes] = [size.bytes, size.inodes].map(|count| count.to_string());
+    let query = [
+        ("volume", &*volume.name),
+        ("path", &*entry),
+        ("directory", &*directory),
+        ("bytes", &*bytes),
+        ("inodes", &*inodes),
+    ];
     let checked = agent::post(client, node, transfer::CHECK_PATH, &query, Body::empty()).await;
     checked.with_context(|| format!("{node} cannot take the volume"))?;
     Ok(entry)

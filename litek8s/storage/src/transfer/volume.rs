@@ -7,11 +7,14 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
+use litek8s_podspec::local_path::inventory::GENERATION;
 use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, STARTED, TARGET};
 use litek8s_podspec::local_path::{self, CREATED, LINK, NODE};
 use serde_json::{Value, json};
 
 use crate::bind::Claim;
+use crate::generations::Generations;
+use crate::inventory::generation_of;
 
 #[derive(Clone)]
 pub(super) struct Volume {
@@ -63,13 +66,25 @@ impl Volume {
 
     /// Whether its directory was made for it, and not imported.
     pub(super) fn is_provisioned(&self) -> bool {
-        local_path::provisioned_for(Path::new(self.location().path)) == Some(self.name.as_str())
+        self.is_own(self.location().path)
+    }
+
+    fn is_own(&self, entry: &str) -> bool {
+        local_path::provisioned_for(Path::new(entry)) == Some(self.name.as_str())
+    }
+
+    /// Where the nodes have newer data than at its location.
+    pub(super) fn newer_copy<'a>(&self, generations: &'a Generations) -> Option<Location<'a>> {
+        let (newest, stored) = (generations.newest(&self.name)?, generation_of(&self.object)?);
+        newest.supersedes(&stored).then(|| newest.location())
     }
 
     /// Its `spec.local.path` if it had another entry. The path of a `pathPattern` stays the same below the folder.
     pub(super) fn directory_at(&self, entry: &str) -> String {
         let below = self.annotation(LINK).and_then(|link| self.directory()?.strip_prefix(folder_of(link)));
-        below.map_or(entry.to_owned(), |below| format!("{}{below}", folder_of(entry)))
+        below
+            .filter(|_| self.is_own(entry))
+            .map_or(entry.to_owned(), |below| format!("{}{below}", folder_of(entry)))
     }
 
     pub(super) async fn begin(&mut self, target: Location<'_>) -> Result<()> {
@@ -83,26 +98,42 @@ impl Volume {
     }
 
     pub(super) async fn commit(&mut self) -> Result<()> {
-        let is_current = self.is_still_moving().await?;
-        let target = self.target().filter(|_| is_current).context("another command has ended this move")?;
+        let before = self.clone();
+        let target = before.target().context("the volume is not being moved")?;
+        self.switch(target, before.is_provisioned().then(|| before.location().to_string())).await
+    }
+
+    /// Ends its move with the next generation at `target`, and has the `obsolete` copy deleted.
+    pub(super) async fn switch(&mut self, target: Location<'_>, obsolete: Option<String>) -> Result<()> {
+        let generations = Generations::read(&self.client).await?;
+        ensure!(self.is_still_moving().await?, "another command has ended this move");
+        let generation = generations.next(&self.name, generation_of(&self.object).map_or(0, |it| it.number));
+        let link = self.annotation(LINK).and(Some(target.path)).filter(|entry| self.is_own(entry));
         let node = Api::<Node>::all(self.client.clone()).get(target.node).await?;
         let annotations = json!({
-            NODE: target.node, LINK: self.annotation(LINK).and(Some(target.path)), CREATED: "true",
-            TARGET: null, STARTED: null, OBSOLETE: self.is_provisioned().then(|| self.location().to_string()),
+            NODE: target.node, LINK: link, GENERATION: generation.to_string(), CREATED: "true",
+            TARGET: null, STARTED: null, OBSOLETE: obsolete,
         });
-        let spec = json!({
+        let mut spec = json!({
             "local": {"path": self.directory_at(target.path)},
             "nodeAffinity": {"required": local_path::node_selector(&node)},
         });
+        if !self.is_own(target.path) {
+            spec["persistentVolumeReclaimPolicy"] = json!("Retain");
+        }
         self.patch(annotations, spec).await
     }
 
-    /// Reads it again, and returns whether it is in the same move: then no pod has had it meanwhile.
+    /// Whether it is in the same move: then no pod has had it meanwhile, and it is refreshed.
     pub(super) async fn is_still_moving(&mut self) -> Result<bool> {
         let identity = |volume: &Self| [TARGET, STARTED].map(|key| volume.annotation(key).map(str::to_owned));
-        let before = identity(self);
-        self.refresh().await?;
-        Ok(identity(self) == before)
+        let mut current = self.clone();
+        current.refresh().await?;
+        let is_same = identity(&current) == identity(self);
+        if is_same {
+            *self = current;
+        }
+        Ok(is_same)
     }
 
     pub(super) async fn refresh(&mut self) -> Result<()> {

@@ -1,0 +1,124 @@
+//! `litek8s volume rebind`: gives a claim's volume another directory or node. It copies and deletes no file.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use kube::Client;
+use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_podspec::local_path::transfer::Location;
+
+use super::pods;
+use super::volume::Volume;
+use crate::agent;
+use crate::bind::{self, Claim};
+use crate::generations::Generations;
+use crate::inventory::{self, Data};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Rebind {
+    /// The claim that gets the directory
+    #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
+    claim: Claim,
+    /// The node that has the directory; by default that of the volume's newest copy
+    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
+    node: Option<String>,
+    /// The absolute path of a complete directory; by default the volume's own on that node
+    #[arg(long, value_name = "DIR")]
+    directory: Option<PathBuf>,
+    /// Evict the claim's pods; their replacements get the directory
+    #[arg(long)]
+    evict: bool,
+}
+
+impl Rebind {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        let claim = self.claim.resolve(client).await?;
+        let all = inventory::read(client, UNMEASURED_PATH).await?;
+        let generations = Generations::read(client).await?;
+        let mut volume = Volume::of_claim(client, &claim).await?;
+        let before = volume.clone();
+        let newest = before.newer_copy(&generations).unwrap_or(before.location());
+        let node = bind::node(client, self.node.as_deref().unwrap_or(newest.node)).await?;
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let on_node = Vec::from_iter(all.iter().filter(|it| it.node == name));
+        let path = self.path(&before, newest, &on_node)?;
+        let target = Location::new(name, &path);
+        check(client, &before, target, &on_node).await?;
+
+        let is_elsewhere = target != before.location();
+        if is_elsewhere {
+            pods::check_fit(client, &claim, &node).await?;
+            pods::check(client, &claim, self.evict).await?;
+        }
+        // A move to where it is: that holds new pods, and leaves no copy to delete if it is cancelled.
+        volume.begin(before.location()).await?;
+        let switched = async {
+            if is_elsewhere && self.evict {
+                pods::evict(client, &claim).await?;
+            }
+            volume.switch(target, None).await
+        }
+        .await;
+        if let Err(error) = switched {
+            return Err(super::undo(client, &mut volume, &claim, error).await);
+        }
+        println!("{claim} is at {target}");
+        if is_elsewhere {
+            println!("nothing was deleted at {}", before.location());
+        }
+        if before.is_provisioned() && !volume.is_provisioned() {
+            println!("the volume's policy is now Retain: this directory is never deleted");
+        }
+        Ok(())
+    }
+
+    /// The volume's new entry, given the volumes `on_node`.
+    fn path(&self, volume: &Volume, newest: Location<'_>, on_node: &[&inventory::Volume]) -> Result<String> {
+        if let Some(directory) = &self.directory {
+            bind::check_path(directory)?;
+            return Ok(PathBuf::from_iter(directory.components()).display().to_string());
+        }
+        let copies = on_node.iter().filter(|it| matches!(it.data, Data::Present | Data::Trash));
+        let has_newest = self.node.as_ref().is_none_or(|node| node == newest.node)
+            || copies.clone().any(|it| it.path == Path::new(newest.path));
+        match Vec::from_iter(copies.filter(|it| !has_newest && it.name == volume.name))[..] {
+            [] => Ok(newest.path.to_owned()),
+            [only] => Ok(only.path.display().to_string()),
+            _ => bail!("that node has several copies of {}: give --directory", volume.name),
+        }
+    }
+}
+
+/// Fails unless `target` exists, and shares no files with another volume or copy.
+async fn check(
+    client: &Client,
+    volume: &Volume,
+    target: Location<'_>,
+    on_node: &[&inventory::Volume],
+) -> Result<()> {
+    let path = Path::new(target.path);
+    let is_target = |it: &inventory::Volume| {
+        it.paths().any(|own| own == path) && (it.name == volume.name || it.phase.is_none())
+    };
+    if let Some(other) = on_node.iter().find(|it| it.overlaps(path) && !is_target(it)) {
+        bail!("{target} has files of the volume {}: see `litek8s volume list`", other.name);
+    }
+    let listed = on_node.iter().find(|it| it.path == path);
+    if let Some(copy) = listed.filter(|it| matches!(it.data, Data::Present | Data::Trash)) {
+        if copy.data == Data::Trash && copy.name != volume.name {
+            eprintln!("warning: {target} stays in the trash, and can expire, until a pod mounts the claim");
+        }
+        if copy.superseded {
+            eprintln!(
+                "warning: {target} is an older copy, without what was written after the volume left it"
+            );
+        }
+        return Ok(());
+    }
+    let directory = volume.directory_at(target.path);
+    let found = agent::stat(client, target.node, &directory, false).await?;
+    let found =
+        found.with_context(|| format!("the agent of {} is older than 0.3.0: upgrade it", target.node))?;
+    ensure!(found.is_directory, "{} has no directory {directory}: see `litek8s volume list`", target.node);
+    Ok(())
+}
