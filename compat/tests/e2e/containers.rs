@@ -37,6 +37,8 @@ mod members;
 mod monitoring;
 #[path = "containers/network.rs"]
 mod network;
+#[path = "containers/newest_copy.rs"]
+mod newest_copy;
 #[path = "containers/one_writer.rs"]
 mod one_writer;
 #[path = "containers/recovery.rs"]

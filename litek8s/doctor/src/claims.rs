@@ -62,7 +62,10 @@ fn problem(cluster: &Snapshot, claim: &PersistentVolumeClaim, warnings: &Warning
             return found(
                 "NoVolume",
                 message,
-                "create that volume, or create the claim again without volumeName",
+                &format!(
+                    "create that volume, as `litek8s volume restore {volume}` does if a node has its directory; a claim \
+                 that is created again without volumeName starts empty"
+                ),
             );
         }
         _ => {}
@@ -70,11 +73,12 @@ fn problem(cluster: &Snapshot, claim: &PersistentVolumeClaim, warnings: &Warning
     if let Some((reason, message)) =
         warnings.newest(&claim.metadata, &["ProvisioningFailed", "FailedBinding", "VolumeMismatch"])
     {
-        return found(
-            reason,
-            message.to_owned(),
-            "create the claim again with what its class or volume offers",
-        );
+        let cure = if message.contains("litek8s volume") || message.contains("are all reserved") {
+            "choose its data as the message says; `litek8s volume list` has the sizes"
+        } else {
+            "create the claim again with what its class or volume offers; it has no data yet"
+        };
+        return found(reason, message.to_owned(), cure);
     }
     claim.creation_timestamp().filter(|created| cluster.now.duration_since(created.0) > GRACE)?;
     let message =

@@ -15,6 +15,7 @@ mod dns;
 mod events;
 mod ingresses;
 mod local;
+mod local_volumes;
 mod network;
 mod nodes;
 mod podless_services;
@@ -104,6 +105,7 @@ async fn examine(
     runtime::check(&cluster, &mut report);
     workloads::check(&cluster, &mut report);
     claims::check(&cluster, &mut report);
+    local_volumes::check(&cluster, &mut report);
     storage::check(&cluster, &mut report);
     network::check_mesh(&cluster, &mut report);
     services::check(&cluster, &mut report);

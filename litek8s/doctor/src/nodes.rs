@@ -7,13 +7,18 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
 use litek8s_controllers::inspect::NodeState;
 use litek8s_controllers::inspect::objects::node_condition;
+use litek8s_podspec::local_path::inventory::VOLUME_PRESSURE;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// The conditions of a node that is short of something, each with its cure.
-const PRESSURES: [(&str, &str); 3] = [
+const PRESSURES: [(&str, &str); 4] = [
     ("MemoryPressure", "pods are evicted: give them memory limits, or move some (`kubectl top pods -A`)"),
     ("DiskPressure", "pods are evicted: free space on the disk that holds its images and logs"),
+    (
+        VOLUME_PRESSURE,
+        "`litek8s volume move` a claim to another node, enlarge the disk, or delete files that you do not need",
+    ),
     ("PIDPressure", "pods are evicted: find the pod that makes the processes"),
 ];
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";

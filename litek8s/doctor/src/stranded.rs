@@ -7,6 +7,7 @@ use litek8s_controllers::inspect::{NodeHealth, NodeState, out_of_service_fix, st
 use litek8s_podspec::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
 use litek8s_podspec::{claim_name, matches_node, matches_node_selector};
 
+use crate::local_volumes::backup_fix;
 use crate::nodes::is_out_of_service;
 use crate::{Area, Finding, Severity, Snapshot};
 
@@ -119,12 +120,14 @@ fn local_volume(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
         let node = only_failed(cluster, |node| matches_node_selector(selector, node))?;
         let message = format!("{node}, and has the data of its claim {claim}, so it can run nowhere else");
         let cure = format!(
-            "bring {0} back. To give up that data and start with an empty volume, `kubectl delete pvc -n {namespace} \
-             {claim} --wait=false`, `kubectl delete node {0}` and delete the pod; then restore a backup",
-            node.name
+            "bring {0} back. If it is gone for good and stays off, `kubectl delete node {0}`, {1}",
+            node.name,
+            backup_fix(&format!("{namespace}/{claim}"))
         );
         Some(match node.state.is_lost() {
-            true => waits(pod, node, "VolumeOnLostNode", message).with_cure(cure),
+            true => waits(pod, node, "VolumeOnLostNode", message)
+                .with_cure(cure)
+                .following(crate::claims::of(pod)),
             false => effect(pod, node, "its volume is there"),
         })
     };

@@ -41,7 +41,9 @@ impl NodeHealth {
 
 fn finding(nodes: &[&NodeHealth]) -> Option<Finding> {
     let NodeHealth { name, state, evidence, .. } = *nodes.first()?;
-    let gone = format!("if it is gone for good, `kubectl delete node {name}`");
+    let gone = format!(
+        "if it was installed again, renamed or is gone for good, `kubectl delete node {name}`, which erases no volume"
+    );
     let (reason, cure) = match state {
         NodeState::Ready => return None,
         NodeState::AgentSilent => (

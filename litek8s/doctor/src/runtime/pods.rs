@@ -14,13 +14,22 @@ use crate::{Area, Finding, Severity, claims};
 /// How long a pod may take to start, to become ready or to end before that is reported.
 pub(super) const GRACE: SignedDuration = SignedDuration::from_mins(2);
 /// By the scheduler's words. It names one obstacle for each node; that of the node that came closest is first here.
-const SCHEDULING_FIXES: [(&str, &str); 15] = [
-    ("is being deleted", "end the pods that still use that claim, and create it again"),
+const SCHEDULING_FIXES: [(&str, &str); 18] = [
+    (
+        "is being deleted",
+        "to keep its data, first give its volume the policy Retain. Then end the pods that still use that claim; one that \
+         is created again starts empty, unless `litek8s volume restore` comes before",
+    ),
+    ("is being moved", "wait for `litek8s volume move`; if that has ended, run it again or with --cancel"),
+    ("non-existent persistentvolume", "`litek8s volume list` shows whether a node still has its data"),
     (
         "ReadWriteOncePod",
         "run one replica with the strategy Recreate, or a StatefulSet with a claim for each",
     ),
-    ("persistentvolumeclaim \"", "create that claim in the pod's namespace, or correct claimName"),
+    (
+        "persistentvolumeclaim \"",
+        "create that claim in the pod's namespace, or correct claimName; a new claim starts empty",
+    ),
     ("unbound immediate", "`kubectl describe pvc` says why its claim has no volume"),
     ("pod affinity", "start the pods that it must run beside, or correct its podAffinity"),
     ("anti-affinity", "add a node, run fewer replicas, or make the podAntiAffinity a preferred one"),
@@ -33,22 +42,33 @@ const SCHEDULING_FIXES: [(&str, &str); 15] = [
     ("free ports", "a hostPort serves one pod on each node: use a Service, or the strategy Recreate"),
     ("had a failed disk", "repair that node's disk: `litek8s doctor` names it"),
     ("no path in the mesh", "give that node a path in the mesh: `litek8s doctor` says how"),
-    ("were unschedulable", "`kubectl uncordon` a node that fits"),
+    (
+        "were unschedulable",
+        "`kubectl uncordon` a node that fits; to retire one, first `litek8s volume move` its volumes",
+    ),
     (
         "node affinity/selector",
         "compare its nodeSelector and affinity with `kubectl get nodes --show-labels`",
     ),
     ("untolerated taint", "give it a toleration, or remove the taint"),
+    (
+        "PersistentVolume's node affinity",
+        "its data is on a node that cannot take it: `litek8s volume list` says which",
+    ),
 ];
 /// By the words of a node that cannot set up a volume or a container.
-const SETUP_FIXES: [(&str, &str); 7] = [
+const SETUP_FIXES: [(&str, &str); 8] = [
+    ("litek8s volume", "do as the message says; a claim that is deleted and created again starts empty"),
     (
         "waiting for the terminating pod",
         "wait: it starts when that pod has stopped, which may take its grace period",
     ),
     ("ReadWriteOncePod", "end the pod that has the claim, or give this one a claim of its own"),
     ("runAsNonRoot", "set securityContext.runAsUser to a number other than 0"),
-    ("hostPath", "create the path on that node, or correct the volume's path or type"),
+    (
+        "hostPath",
+        "mount its disk, or correct the volume's path or type; to start empty, create the path on that node",
+    ),
     ("couldn't find key", "add that key, or correct its name"),
     ("non-existent", "add that key, or correct its name"),
     ("\" not found", "create it in the pod's namespace, or correct its name"),

@@ -1,0 +1,241 @@
+//! An application with one replica and a volume, whose owner runs the commands of events and of `doctor` as they are printed.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, eventually, within};
+use litek8s_lab::{Member, Role, Runtime};
+use serde_json::{Value, json};
+
+use super::local_path::{await_listed, volume};
+use super::on_node;
+
+#[tokio::test]
+async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
+    let cluster = Cluster::with_pods("newest", 2, Runtime::Auto, &["busybox"]).await?;
+    start(&cluster, "db", "yesterday")?;
+    a_second_pod_changes_no_owner(&cluster)?;
+    let data = cluster.lab.data_dir(&Member::Server).display().to_string();
+    let server = cluster.kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"])?;
+    snapshot(&cluster, &["save", "--server", &server, "--token-file", &format!("{data}/server-token")])?;
+
+    cluster.kubectl.ok(&["taint", "node", "node-2", "relay:NoSchedule"])?;
+    let refusal = volume(&cluster, "move data-db-0 --to node-2 --evict").err().context("it has moved")?;
+    ensure!(refusal.to_string().contains("does not tolerate the taint relay"), "{refusal}");
+    cluster.kubectl.ok(&["taint", "node", "node-2", "relay-"])?;
+    volume(&cluster, "move data-db-0 --to node-2 --evict")?;
+    start(&cluster, "young", "new")?;
+    write(&cluster, "db", "today")?;
+    await_no_advice(&cluster)?;
+
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    std::fs::rename(&data, format!("{data}.lost"))?;
+    snapshot(&cluster, &["restore", "--data-dir", &data, "--node-name", "server"])?;
+    cluster.lab.revive().await?;
+    cluster.pod("db-0").await_event("FailedMount", "has newer data at node-2")?;
+    let refusal = volume(&cluster, "move data-db-0 --to node-2 --evict").err().context("it has moved")?;
+    ensure!(refusal.to_string().contains("has newer data"), "{refusal}");
+    follow(&cluster, &advice(&cluster, "NewerCopy")?)?;
+
+    let restore = advice(&cluster, "OrphanedVolume")?;
+    apply(&cluster, "young")?;
+    advice(&cluster, "ProvisioningFailed")?;
+    follow(&cluster, &restore)?;
+    await_rows(&cluster, "db", "today")?;
+    await_rows(&cluster, "young", "new")?;
+    await_no_advice(&cluster)?;
+    cluster.passed()
+}
+
+fn a_second_pod_changes_no_owner(cluster: &Cluster) -> Result<()> {
+    cluster.pod("db-0").shell("chmod 600 /data/rows")?;
+    start_visitor(cluster, "db")?;
+    let owners = cluster.pod("db-0").shell("stat -c '%a %g' /data/rows")?;
+    ensure!(owners == "600 999\n", "{owners}");
+    cluster.kubectl.ok(&["delete", "pod", "visitor", "--timeout=90s"]).map(drop)
+}
+
+mod long {
+    use super::*;
+    use crate::containers::NODE;
+    use crate::containers::eviction::{DISK_PRESSURE, await_pressure, mount_disk};
+
+    #[tokio::test]
+    async fn a_backup_replaces_a_lost_directory_and_a_lost_node() -> Result<()> {
+        let cluster = Cluster::with_pods("rebind", 2, Runtime::Auto, &["busybox"]).await?;
+        start(&cluster, "db", "lost")?;
+        let [first, second] = [NODE, Member::Node(2)].map(|node| cluster.lab.state_dir(&node));
+        let path = cluster.kubectl.ok(&["get", "pv", "-o", "jsonpath={.items[0].spec.local.path}"])?;
+        on_node(&cluster, &format!("rm -r {path} {}/volumes", first.display()))?;
+        cluster.kubectl.ok(&["delete", "pod", "db-0", "--timeout=90s"])?;
+        cluster.pod("db-0").await_event("FailedMount", "is missing")?;
+        await_listed(&cluster, "Bound Missing")?;
+        ensure!(volume(&cluster, "rebind data-db-0").is_err());
+        on_node(&cluster, &format!("mkdir {path} && echo -n un >{path}/rows"))?;
+        cluster
+            .pod("db-0")
+            .await_event("FailedMount", "complete, `litek8s volume rebind default/data-db-0`")?;
+        on_node(&cluster, &format!("echo -n packed >>{path}/rows"))?;
+        volume(&cluster, "rebind default/data-db-0")?;
+        await_rows(&cluster, "db", "unpacked")?;
+
+        cluster.lab.power_off(&NODE).await?;
+        let backup = second.join("backup");
+        std::fs::create_dir(&backup)?;
+        std::fs::write(backup.join("rows"), "backup")?;
+        let fix = advice(&cluster, "VolumeOnLostNode")?;
+        follow(&cluster, &fix.replace("NODE", "node-2").replace("DIR", &backup.to_string_lossy()))?;
+        await_rows(&cluster, "db", "backup")?;
+
+        cluster.lab.start(&NODE).await?;
+        let fix = advice(&cluster, "OlderCopy")?;
+        eventually("the node to take pods", || follow(&cluster, &fix))?;
+        await_rows(&cluster, "db", "unpacked")?;
+        ensure!(backup.join("rows").exists());
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_renamed_node_gets_its_volume_back() -> Result<()> {
+        let cluster = Cluster::with_pods("rebindname", 1, Runtime::Auto, &["busybox"]).await?;
+        start(&cluster, "db", "precious")?;
+        let pid = cluster.lab.process(Role::Agent, &NODE)?.running.pid;
+        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
+        cluster.lab.kill(Role::Agent, &NODE)?;
+        let mut command = cluster.lab.exec(&NODE, "env");
+        command.args(line.split_terminator('\0').map(|word| if word == "node-1" { "attic" } else { word }));
+        let _agent = litek8s_compat::Background::start(command)?;
+        follow(&cluster, &advice(&cluster, "VolumeOnOtherNode")?)?;
+        await_rows(&cluster, "db", "precious")?;
+        await_no_advice(&cluster)?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_claim_that_fills_the_disk_stops_only_its_own_application() -> Result<()> {
+        let cluster = Cluster::with_pods("fullclaim", 1, Runtime::Auto, &["busybox"]).await?;
+        mount_disk(&cluster, "size=200m").await?;
+        start(&cluster, "db", "precious")?;
+        start(&cluster, "films", "few")?;
+        let uid = cluster.pod("db-0").get("{.metadata.uid}")?;
+        cluster
+            .pod("films-0")
+            .shell("fallocate -l $(($(stat -fc '%a * %S' /data) - 8000000)) /data/1.film")?;
+        advice(&cluster, "ClaimsFillDisk")?;
+        ensure!(doctor(&cluster)?.contains("the claim default/data-films-0 has"));
+        cluster.pod("films-0").shell("fallocate -l 2000000 /data/2.film")?;
+        cluster.pod("films-0").await_event("FailedMount", "was filling the node's disk")?;
+        await_pressure(&cluster, DISK_PRESSURE, "False ")?;
+        start_visitor(&cluster, "films")?;
+        cluster.pod("visitor").shell("rm /data/*.film")?;
+        await_rows(&cluster, "films", "few")?;
+        await_rows(&cluster, "db", "precious")?;
+        ensure!(cluster.pod("db-0").get("{.metadata.uid}")? == uid);
+        await_no_advice(&cluster)?;
+        cluster.passed()
+    }
+}
+
+fn pod_spec(group: u32) -> Value {
+    let first = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["node-1"]}]});
+    json!({
+        "securityContext": {"fsGroup": group},
+        "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": first}]}},
+        "containers": [{
+            "name": "main", "image": "localhost/busybox:debian", "command": ["sh", "-c", "trap exit TERM; sleep infinity & wait"],
+            "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+        }],
+    })
+}
+
+fn apply(cluster: &Cluster, app: &str) -> Result<()> {
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let set = json!({
+        "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": app},
+        "spec": {
+            "selector": {"matchLabels": {"app": app}},
+            "template": {"metadata": {"labels": {"app": app}}, "spec": pod_spec(999)},
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
+        },
+    });
+    cluster.kubectl.apply(&set.to_string()).map(drop)
+}
+
+fn start(cluster: &Cluster, app: &str, rows: &str) -> Result<()> {
+    apply(cluster, app)?;
+    write(cluster, app, rows)
+}
+
+/// A pod without a controller, with another `fsGroup` and the application's claim.
+fn start_visitor(cluster: &Cluster, app: &str) -> Result<()> {
+    let mut spec = pod_spec(568);
+    spec["volumes"] =
+        json!([{"name": "data", "persistentVolumeClaim": {"claimName": format!("data-{app}-0")}}]);
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "visitor"}, "spec": spec});
+    cluster.kubectl.apply(&pod.to_string())?;
+    cluster.pod("visitor").await_ready()
+}
+
+fn write(cluster: &Cluster, app: &str, rows: &str) -> Result<()> {
+    cluster.pod(&format!("{app}-0")).await_output(&format!("echo -n {rows} | tee /data/rows"), rows)
+}
+
+fn await_rows(cluster: &Cluster, app: &str, rows: &str) -> Result<()> {
+    cluster.pod(&format!("{app}-0")).await_output("cat /data/rows", rows)
+}
+
+fn snapshot(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
+    let [file, passphrase] =
+        ["snapshot", "passphrase"].map(|name| cluster.lab.data_dir(&Member::Server).with_extension(name));
+    std::fs::write(&passphrase, "a long passphrase")?;
+    std::fs::set_permissions(&passphrase, PermissionsExt::from_mode(0o600))?;
+    let mut command = Command::new(cluster.program());
+    let output = command
+        .args(["server", "snapshot"])
+        .args(arguments)
+        .arg(file)
+        .arg("--passphrase-file")
+        .arg(passphrase)
+        .output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
+fn doctor(cluster: &Cluster) -> Result<String> {
+    let mut command = Command::new(cluster.program());
+    let output =
+        command.args(["doctor", "--no-probes"]).env("KUBECONFIG", cluster.lab.kubeconfig()).output()?;
+    ensure!(!output.stdout.is_empty(), "{output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The fix of the finding with this reason, once `doctor` has it. A silent node fails after 40 s.
+fn advice(cluster: &Cluster, reason: &str) -> Result<String> {
+    within(Duration::from_secs(120), reason, || {
+        let text = doctor(cluster)?;
+        let mut lines = text.lines().skip_while(|line| line.starts_with(' ') || !line.contains(reason));
+        let fix = lines.find(|line| line.contains("cure: ")).map(str::to_owned);
+        fix.context(text)
+    })
+}
+
+fn await_no_advice(cluster: &Cluster) -> Result<()> {
+    eventually("no finding about volumes", || {
+        let text = doctor(cluster)?;
+        ensure!(!text.contains("litek8s volume"), "{text}");
+        Ok(())
+    })
+}
+
+/// Runs the commands of a fix.
+fn follow(cluster: &Cluster, fix: &str) -> Result<()> {
+    for command in fix.split('`').skip(1).step_by(2) {
+        match command.strip_prefix("kubectl ") {
+            Some(arguments) => cluster.kubectl.ok(&Vec::from_iter(arguments.split(' ')))?,
+            None => volume(cluster, command.trim_start_matches("litek8s volume "))?,
+        };
+    }
+    Ok(())
+}

@@ -1,0 +1,181 @@
+//! Where the nodes' disks and the PersistentVolumes of `local-path` disagree: newer copies, renamed nodes, orphans. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kube::ResourceExt;
+use litek8s_podspec::local_path::inventory::{self, Generation, Inventory, claim_of};
+use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, TARGET};
+
+use crate::{Area, Finding, Report, Severity, Snapshot};
+
+/// By node.
+type Inventories = BTreeMap<String, Inventory>;
+
+struct Volume<'a> {
+    object: &'a PersistentVolume,
+    name: String,
+    stored: Generation,
+    /// `NAMESPACE/NAME`, if it is bound.
+    claim: Option<String>,
+}
+
+impl<'a> Volume<'a> {
+    fn of(object: &'a PersistentVolume) -> Option<Self> {
+        let spec = object.spec.as_ref()?;
+        let stored = Generation::of(object.annotations(), &spec.local.as_ref()?.path)?;
+        let is_bound = object.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
+        let claim = spec.claim_ref.as_ref().filter(|_| is_bound);
+        let claim = claim.and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
+        Some(Self { object, name: object.name_any(), stored, claim })
+    }
+
+    /// Its directory, and the other one of a move.
+    fn locations(&self) -> impl Iterator<Item = Location<'_>> {
+        let of_move = [TARGET, OBSOLETE].map(|key| Location::parse(self.object.annotations().get(key)?));
+        of_move.into_iter().flatten().chain([self.stored.location()])
+    }
+}
+
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
+    // Other checks report that these cannot be read.
+    if cluster.nodes.complete().is_err() || cluster.volumes.complete().is_err() {
+        return;
+    }
+    let nodes: Inventories =
+        cluster.nodes.iter().map(|node| (node.name_any(), Inventory::of(node.annotations()))).collect();
+    let volumes = Vec::from_iter(cluster.volumes.iter().filter_map(Volume::of));
+    let mut explained = Vec::from_iter(volumes.iter().flat_map(Volume::locations));
+    for (finding, copy) in volumes.iter().filter_map(|volume| misplaced(cluster, &nodes, volume)) {
+        report.add(finding);
+        explained.extend(copy);
+    }
+    for (node, inventory) in &nodes {
+        for (entry, name) in &inventory.entries {
+            let [copy, resolved] =
+                [entry.as_str(), inventory.resolve(entry)].map(|path| Location::new(node, path));
+            let is_used = |it: &Location<'_>| Location::new(it.node, inventory.resolve(it.path)) == resolved;
+            if !explained.iter().any(is_used) {
+                report.findings.extend(orphan(&nodes, &volumes, name, copy));
+            }
+        }
+    }
+}
+
+/// How a claim whose node is lost gets data again.
+pub(crate) fn backup_fix(claim: &str) -> String {
+    format!(
+        "unpack a backup on another node, then `litek8s volume rebind {claim} --node NODE --directory DIR --evict`; \
+         with an empty directory the application starts without its data"
+    )
+}
+
+/// The finding about a bound volume whose data is not where it says, and the copy that it names.
+fn misplaced<'a>(
+    cluster: &Snapshot,
+    nodes: &'a Inventories,
+    volume: &'a Volume<'_>,
+) -> Option<(Finding, Option<Location<'a>>)> {
+    let (Volume { name, stored, .. }, claim) = (volume, volume.claim.as_ref()?);
+    let found = |reason: &str, message: String, fix: String| {
+        Finding::new(
+            Severity::Error,
+            Area::Runtime,
+            format!("PersistentVolumeClaim {claim}"),
+            reason,
+            message,
+        )
+        .with_cure(fix)
+    };
+    if let Some(newer) = inventory::newest(nodes.values(), name).filter(|it| it.supersedes(stored)) {
+        let message = format!(
+            "its newest data is at {}, but its volume names an older copy on {}",
+            newer.location(),
+            stored.node
+        );
+        let fix = format!("`litek8s volume rebind {claim} --evict` uses the newest, and deletes neither");
+        return Some((found("NewerCopy", message, fix), Some(newer.location())));
+    }
+    let (old, is_gone) = (&stored.node, !nodes.contains_key(&stored.node));
+    if !is_gone && cluster.states.failed(old).is_none() {
+        return None;
+    }
+    let elsewhere = nodes.iter().find_map(|(node, inventory)| {
+        let copy = Location::new(node, &stored.path);
+        let has_it =
+            inventory.entries.get(copy.path).is_some_and(|it| it == name || claim_of(copy.path).is_some());
+        let is_current =
+            !inventory.is_superseded(name, copy) && volume.locations().all(|known| known != copy);
+        (has_it && is_current).then_some(copy)
+    });
+    if let Some(copy @ Location { node, .. }) = elsewhere {
+        let message = format!("its volume names the node {old}, but {node} has its directory");
+        let delete = if is_gone { String::new() } else { format!("`kubectl delete node {old}` and ") };
+        let fix = format!(
+            "if {node} is that machine or has its disk, {delete}`litek8s volume rebind {claim} --node {node} --evict`"
+        );
+        return Some((found("VolumeOnOtherNode", message, fix), Some(copy)));
+    }
+    let message = format!("its data is on {old}, which is no longer in the cluster");
+    let fix = format!("join that machine again; or {}", backup_fix(claim));
+    is_gone.then(|| (found("VolumeWithoutNode", message, fix), None))
+}
+
+/// The finding about a directory that was made for the volume `name`, and that no PersistentVolume has.
+fn orphan(nodes: &Inventories, volumes: &[Volume<'_>], name: &str, copy: Location<'_>) -> Option<Finding> {
+    let (Location { node, path, .. }, claim) = (copy, claim_of(copy.path)?);
+    let is_older = volumes.iter().any(|it| it.name == name && it.stored.number > 0)
+        || inventory::newest(nodes.values(), name).is_some_and(|newest| newest.location() != copy);
+    let (reason, what) = if is_older { ("OlderCopy", "an earlier copy") } else { ("OrphanedVolume", "data") };
+    let reuse = if volumes.iter().any(|it| it.claim.as_ref() == Some(&claim)) {
+        format!(
+            "`litek8s volume rebind {claim} --node {node} --directory {path} --evict` serves it instead of the \
+             claim's present data, which is kept"
+        )
+    } else {
+        format!("`litek8s volume restore {name} --node {node}` gives it to that claim")
+    };
+    let message = format!("it has {what} of the claim {claim}, and no PersistentVolume");
+    let finding =
+        Finding::new(Severity::Warning, Area::Runtime, format!("Directory {copy}"), reason, message);
+    Some(finding.with_cure(format!("{reuse}. If you do not need it, move it out of its folder")))
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_podspec::local_path::NODE;
+    use litek8s_podspec::local_path::inventory::{GENERATION, INVENTORY};
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixture::{all, cluster};
+
+    const PATH: &str = "/s/pvc-1_n_db";
+
+    #[test]
+    fn only_a_disagreement_of_disks_and_volumes_is_found() {
+        let plain = || json!({"entries": {PATH: "pvc-1"}});
+        let newest_on = |node| json!({"entries": {PATH: "pvc-1"}, "generations": {"pvc-1": {"number": 7, "node": node, "path": PATH}}});
+        for (annotations, on_b, expected) in [
+            (json!({NODE: "b"}), plain(), ""),
+            (json!({NODE: "b"}), newest_on("b"), ""),
+            (json!({NODE: "a", TARGET: format!("b:{PATH}")}), plain(), ""),
+            (json!({NODE: "a", GENERATION: "8", OBSOLETE: format!("b:{PATH}")}), newest_on("b"), ""),
+            (json!({NODE: "a"}), json!({"entries": {"/photos": "imported-a"}}), ""),
+            (json!({NODE: "a"}), newest_on("b"), "NewerCopy"),
+            (json!({NODE: "a", GENERATION: "7"}), newest_on("a"), "OlderCopy"),
+            (json!({NODE: "gone"}), plain(), "VolumeOnOtherNode"),
+            (json!({NODE: "gone", GENERATION: "7"}), newest_on("gone"), "VolumeWithoutNode OlderCopy"),
+            (json!({}), plain(), "OrphanedVolume"),
+        ] {
+            let (mut cluster, mut report) = (cluster(&[]), Report::default());
+            cluster.nodes = all(json!([{"metadata": {"name": "a"}},
+                {"metadata": {"name": "b", "annotations": {INVENTORY: on_b.to_string()}}}]));
+            cluster.volumes = all(json!([{"metadata": {"name": "pvc-1", "annotations": annotations},
+                "spec": {"local": {"path": PATH}, "claimRef": {"namespace": "n", "name": "db"}}, "status": {"phase": "Bound"}}]));
+            check(&cluster, &mut report);
+            let reasons = Vec::from_iter(report.findings.iter().map(|found| found.reason.as_str()));
+            assert_eq!(reasons.join(" "), expected, "{annotations} {on_b}");
+        }
+    }
+}
