@@ -9,6 +9,7 @@ use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
 use kube::Client;
+use litek8s_client::transport::http1_client;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::output::Format;
 pub use litek8s_daemon::output::columns;
@@ -125,7 +126,7 @@ impl Asking {
         let request = request.body(body.map(Value::to_string).unwrap_or_default().into_bytes())?;
         // The library would repeat every 503 and 504 for minutes: it hides the reason, and may apply a change twice.
         config.default_retry = false;
-        let answer = match send(&Client::try_from(config)?, &request).await {
+        let answer = match send(&http1_client(config)?, &request).await {
             Ok(answer) => answer,
             Err(kube::Error::Api(status)) => {
                 let next = match status.code {

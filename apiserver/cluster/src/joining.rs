@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use kube::{Client, Config};
+use kube::Config;
+use litek8s_client::transport::http1_client;
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::{self, Identity};
@@ -239,7 +240,7 @@ pub(crate) async fn ask(
     if let Some(bearer) = bearer {
         request = request.header(http::header::AUTHORIZATION, bearer);
     }
-    let (client, request) = (Client::try_from(config)?, request.body(serde_json::to_vec(candidate)?)?);
+    let (client, request) = (http1_client(config)?, request.body(serde_json::to_vec(candidate)?)?);
     let report = |why: &str| tracing::info!(server, why, "waiting to join");
     match retry::until_final(|| client.request_text(request.clone()), report).await {
         Ok(answer) => Ok(answer),
@@ -281,7 +282,7 @@ async fn document(server: &str, ca: &str) -> anyhow::Result<String> {
     let mut config = config(server)?;
     config.root_cert = Some(vec![pki::der_of_pem(ca)?]);
     let request = http::Request::get(SERVERS_PATH).body(Vec::new())?;
-    Client::try_from(config)?.request_text(request).await.with_context(|| unanswered(server))
+    http1_client(config)?.request_text(request).await.with_context(|| unanswered(server))
 }
 
 /// Whether `other` is a present or an earlier CA of the cluster of `server`, whose certificate leads to `ca`.
@@ -293,7 +294,7 @@ async fn has_had(server: &str, ca: &str, other: &str) -> anyhow::Result<bool> {
     let mut config = config(server)?;
     config.root_cert = Some(vec![ca]);
     let request = http::Request::get(CA_PATH).body(Vec::new())?;
-    let all = Client::try_from(config)?.request_text(request).await.with_context(|| unanswered(server))?;
+    let all = http1_client(config)?.request_text(request).await.with_context(|| unanswered(server))?;
     Ok(pki::ders_of_pem(&all)?.contains(&other))
 }
 
@@ -311,7 +312,7 @@ pub(crate) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<
     // Otherwise kube loads the system's CAs, and fails on a machine that has none.
     config.root_cert = Some(Vec::new());
     let request = http::Request::get(token.ca_path()).body(Vec::new())?;
-    let ca = Client::try_from(config)?.request_text(request).await;
+    let ca = http1_client(config)?.request_text(request).await;
     let ca = ca.with_context(|| unanswered(server))?;
     token.choose_ca(&ca).with_context(|| {
         format!(

@@ -10,7 +10,7 @@ use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
 use http_body_util::BodyExt;
-use kube::Client;
+use litek8s_client::transport::http1_client;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::output::{Format, print};
@@ -92,7 +92,7 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         .uri(SNAPSHOT_PATH)
         .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
         .body(())?;
-    let client = Client::try_from(config)?;
+    let client = http1_client(config)?;
     let download = || async {
         let answer = client.send(request.clone().map(|()| kube::client::Body::empty())).await?;
         let (code, content) = (answer.status(), answer.into_body());

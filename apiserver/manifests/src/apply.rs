@@ -11,6 +11,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
 use kube::{Api, Client, Config};
+use litek8s_client::transport::http1_client;
 
 use crate::Manifests;
 use crate::folder::MAX_DEPTH;
@@ -57,7 +58,7 @@ impl<'a> Applier<'a> {
         let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
         config.cluster_url = self.manifests.url.parse()?;
         (config.proxy_url, config.read_timeout) = (None, Some(REQUEST_TIMEOUT));
-        Ok(self.client.insert(Client::try_from(config)?).clone())
+        Ok(self.client.insert(http1_client(config)?).clone())
     }
 
     async fn patch(&mut self, client: &Client, object: &Object) -> anyhow::Result<()> {

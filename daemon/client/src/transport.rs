@@ -23,7 +23,7 @@ use tower::retry::RetryLayer;
 use tower::util::BoxService;
 use tower::{BoxError, ServiceBuilder};
 
-use dial::Dialer;
+use dial::{Dialer, Purpose};
 use pool::Pools;
 
 /// The longest silence within a response, unless the configuration has its own.
@@ -37,6 +37,15 @@ pub fn client(config: Config) -> anyhow::Result<kube::Client> {
     observed_client(config, |_| {})
 }
 
+/// Like [`client`], for a caller that has no other server to turn to. Each request has an HTTP/1.1 connection to itself,
+/// which outlasts a silence of 15 s.
+///
+/// # Errors
+/// As for [`client`].
+pub fn http1_client(config: Config) -> anyhow::Result<kube::Client> {
+    Ok(kube::Client::new(service(&config, Purpose::Exclusive)?, config.default_namespace))
+}
+
 /// Like [`client`]; `observe` sees every request before it is sent.
 ///
 /// # Errors
@@ -45,15 +54,18 @@ pub fn observed_client(
     config: Config,
     observe: impl Fn(&Request<Body>) + Send + 'static,
 ) -> anyhow::Result<kube::Client> {
-    let service = tower::ServiceExt::map_request(service(&config)?, move |request| {
+    let service = tower::ServiceExt::map_request(service(&config, Purpose::Requests)?, move |request| {
         observe(&request);
         request
     });
     Ok(kube::Client::new(service, config.default_namespace))
 }
 
-fn service(config: &Config) -> anyhow::Result<BoxService<Request<Body>, Response<pool::Body>, BoxError>> {
-    let pools = Pools::new(Dialer::new(config)?, config.read_timeout.unwrap_or(READ_TIMEOUT));
+fn service(
+    config: &Config,
+    purpose: Purpose,
+) -> anyhow::Result<BoxService<Request<Body>, Response<pool::Body>, BoxError>> {
+    let pools = Pools::new(Dialer::new(config)?, purpose, config.read_timeout.unwrap_or(READ_TIMEOUT));
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.default_retry.then(|| RetryLayer::new(RetryPolicy::server_retry())))

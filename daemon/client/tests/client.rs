@@ -196,3 +196,17 @@ async fn a_list_that_keeps_failing_is_repeated_at_most_once_a_second() {
     // The pause grows to between one and two seconds.
     assert!((50..=105).contains(&count), "{count}");
 }
+
+#[tokio::test]
+async fn a_pods_ca_file_is_read_again_and_may_hold_the_servers_own_certificate() {
+    let (server, other) = (Server::start(Vec::new()).await, Server::start(Vec::new()).await);
+    let (file, mut config) = (tempfile::NamedTempFile::new().unwrap(), server.config());
+    std::fs::write(&file, &other.certificate).unwrap();
+    config.root_cert_file = Some(file.path().to_owned());
+    let client = transport::client(config).unwrap();
+    let get = || client.request_text(http::Request::get("/").body(Vec::new()).unwrap());
+    let refused = get().await.unwrap_err().to_string();
+    assert!(refused.contains("invalid peer certificate"), "{refused}");
+    std::fs::write(&file, &server.certificate).unwrap();
+    get().await.unwrap();
+}

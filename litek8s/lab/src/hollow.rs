@@ -18,6 +18,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client, ResourceExt};
+use litek8s_client::transport::http1_client;
 use litek8s_crds::{VipAddress, names};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -48,7 +49,7 @@ impl HollowNodes {
     /// # Errors
     /// When the API refuses an object.
     pub async fn start(kubeconfig: &Path, count: u16) -> Result<Self> {
-        let client = Client::try_from(ready::config(kubeconfig).await?)?;
+        let client = http1_client(ready::config(kubeconfig).await?)?;
         let names: Vec<String> = (1..=count).map(|number| format!("hollow-{number}")).collect();
         stream::iter(&names)
             .map(|name| register(&client, name))

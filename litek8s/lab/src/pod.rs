@@ -16,7 +16,8 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::core::PartialObjectMeta;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::watch_object;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, ResourceExt};
+use litek8s_client::transport::http1_client;
 use litek8s_kernel::Netns;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -44,8 +45,7 @@ pub(crate) async fn run(options: &PodOptions, stop: CancellationToken) -> Result
     let topology = state.topology();
     let PodOptions { node, pod: name, .. } = options;
     ensure!(topology.agents().contains(node), "{node} is no node of cluster {}", topology.name());
-    let pods =
-        Api::<Pod>::default_namespaced(Client::try_from(ready::config(&directory.kubeconfig()).await?)?);
+    let pods = Api::<Pod>::default_namespaced(http1_client(ready::config(&directory.kubeconfig()).await?)?);
     let member = Member::Pod(name.clone());
     let netns = topology.namespace(&member);
     drop(Netns::create(&netns).with_context(|| format!("is there a pod {name} already?"))?);

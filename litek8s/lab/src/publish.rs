@@ -15,7 +15,8 @@ use anyhow::{Context, Result, bail};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Service;
 use kube::runtime::{reflector, watcher};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, ResourceExt};
+use litek8s_client::transport::http1_client;
 use litek8s_crds::{Port, PortProtocol};
 use serde::{Deserialize, Serialize};
 use tokio::io::copy_bidirectional;
@@ -77,7 +78,7 @@ pub(crate) async fn run(name: &ClusterName, stop: CancellationToken) -> Result<(
 }
 
 async fn follow(directory: &Directory, state: &State) -> Result<()> {
-    let client = Client::try_from(ready::config(&directory.kubeconfig()).await?)?;
+    let client = http1_client(ready::config(&directory.kubeconfig()).await?)?;
     let (services, writer) = reflector::store();
     let mut events =
         reflector(writer, watcher(Api::<Service>::all(client), watcher::Config::default())).boxed();

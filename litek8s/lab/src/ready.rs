@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
+use litek8s_client::transport::http1_client;
 use litek8s_crds::names;
 use serde::Deserialize;
 use tracing::instrument::WithSubscriber;
@@ -25,7 +26,7 @@ pub(crate) async fn client(kubeconfig: &Path) -> Result<Client> {
     let mut config = config(kubeconfig).await?;
     config.connect_timeout = Some(PATIENCE);
     config.read_timeout = Some(PATIENCE);
-    Ok(Client::try_from(config)?)
+    http1_client(config)
 }
 
 /// The client configuration from this kubeconfig.

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use http::Method;
+use litek8s_client::transport::http1_client;
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::{self, Identity};
@@ -162,7 +163,7 @@ impl Pass {
             config.root_cert = Some(self.authorities()?);
             let request =
                 http::Request::get(format!("{}?trusted=1", crate::protocol::CA_PATH)).body(Vec::new())?;
-            let Ok(bundle) = kube::Client::try_from(config)?.request_text(request).await else { continue };
+            let Ok(bundle) = http1_client(config)?.request_text(request).await else { continue };
             if pki::ders_of_pem(&bundle)? == self.authorities()? {
                 break;
             }

@@ -1,5 +1,6 @@
 //! Opens one connection: TCP with keepalive, the proxy's tunnel, TLS, and the handshake of HTTP.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::Config;
 use kube::client::{Body, ConfigExt};
 use litek8s_daemon::tls::ServerVerifier;
-use litek8s_daemon::{socket, streams};
+use litek8s_daemon::{pki, socket, streams};
 use litek8s_reconcile::rtt::RttEstimator;
 use rustls_pki_types::ServerName;
 use socket2::SockRef;
@@ -33,7 +34,7 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 const USER_TIMEOUT: Duration = Duration::from_secs(4);
 /// The same at most, for a connection whose handshake showed a slow path.
 const MAX_USER_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same for upgraded connections. They carry terminals, which cannot be resumed as a watch can.
+/// The same for upgraded and exclusive connections. They carry terminals and downloads, which cannot be resumed as a watch can.
 const UPGRADE_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The idle time before an HTTP/2 PING, and the time limit for its answer: those of client-go.
 const PING: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(15));
@@ -43,6 +44,8 @@ const PING: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs
 pub(super) enum Purpose {
     /// Any number of requests, by HTTP/2 if the server speaks it.
     Requests,
+    /// One request at a time by HTTP/1.1, for a caller that cannot repeat it.
+    Exclusive,
     /// One request with `Upgrade`, which only HTTP/1.1 has.
     Upgrade,
 }
@@ -59,20 +62,30 @@ pub(super) struct Dialer {
     proxy: Option<Intercept>,
     /// `None` for an `http://` server.
     tls: Option<(rustls::ClientConfig, ServerName<'static>)>,
+    /// A pod's CA, which is read for each connection because it may be rotated.
+    ca_file: Option<PathBuf>,
     timeout: Duration,
 }
 
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// kube's configuration, with our verifier for a kubeconfig's CA. A pod's CA is left to kube, which reloads its file.
+/// kube's configuration, with our verifier.
 fn tls_config(config: &Config) -> anyhow::Result<rustls::ClientConfig> {
     let mut tls = config.rustls_client_config()?;
-    if let (Some(trusted), None) = (&config.root_cert, &config.root_cert_file) {
-        let verifier = ServerVerifier::trusting(trusted.iter().cloned().map(Into::into).collect());
-        tls.dangerous().set_certificate_verifier(Arc::new(verifier.insecure(config.accept_invalid_certs)));
-    }
+    let verifier = ServerVerifier::trusting(match &config.root_cert {
+        Some(trusted) => trusted.iter().cloned().map(Into::into).collect(),
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    tls.dangerous().set_certificate_verifier(Arc::new(verifier.insecure(config.accept_invalid_certs)));
     Ok(tls)
+}
+
+/// The verifier for the CAs that a file has now.
+fn read_verifier(path: &Path) -> anyhow::Result<ServerVerifier> {
+    let read = || anyhow::Ok(pki::ders_of_pem(&std::fs::read_to_string(path)?)?);
+    let trusted = read().with_context(|| format!("failed to read the CA in {}", path.display()))?;
+    Ok(ServerVerifier::trusting(trusted.into_iter().map(Into::into).collect()))
 }
 
 impl Dialer {
@@ -92,6 +105,7 @@ impl Dialer {
         Ok(Self {
             proxy: config.proxy_url.as_ref().map(|url| proxy::parse(url, &server)).transpose()?,
             tls,
+            ca_file: config.root_cert_file.clone().filter(|_| !config.accept_invalid_certs),
             timeout: config.connect_timeout.map_or(CONNECT_TIMEOUT, |given| given.min(CONNECT_TIMEOUT)),
             server,
         })
@@ -124,9 +138,12 @@ impl Dialer {
     async fn handshake(&self, tcp: TcpStream, purpose: Purpose) -> anyhow::Result<Sender> {
         let Some((config, name)) = &self.tls else { return handshake_http1(Box::new(tcp)).await };
         let mut config = config.clone();
+        if let Some(path) = &self.ca_file {
+            config.dangerous().set_certificate_verifier(Arc::new(read_verifier(path)?));
+        }
         config.alpn_protocols = match purpose {
             Purpose::Requests => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-            Purpose::Upgrade => vec![b"http/1.1".to_vec()],
+            Purpose::Exclusive | Purpose::Upgrade => vec![b"http/1.1".to_vec()],
         };
         let mut tls = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp).await?;
         if purpose == Purpose::Upgrade {
@@ -145,11 +162,12 @@ impl Dialer {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
-        connector.set_keepalive(Some(KEEPALIVE));
+        let idle = if purpose == Purpose::Exclusive { UPGRADE_USER_TIMEOUT / 2 } else { KEEPALIVE };
+        connector.set_keepalive(Some(idle));
         connector.set_keepalive_interval(Some(KEEPALIVE));
         connector.set_tcp_user_timeout(Some(match purpose {
             Purpose::Requests => USER_TIMEOUT,
-            Purpose::Upgrade => UPGRADE_USER_TIMEOUT,
+            Purpose::Exclusive | Purpose::Upgrade => UPGRADE_USER_TIMEOUT,
         }));
         let Some(proxy) = &self.proxy else {
             return Ok(connector.oneshot(self.server.clone()).await?.into_inner());

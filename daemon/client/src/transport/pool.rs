@@ -37,6 +37,7 @@ pub(super) struct Pools(Arc<Inner>);
 
 struct Inner {
     dialer: Arc<Dialer>,
+    purpose: Purpose,
     read_timeout: Duration,
     watches: Mutex<Pool>,
     requests: Mutex<Pool>,
@@ -59,9 +60,10 @@ struct Connection {
 }
 
 impl Pools {
-    pub(super) fn new(dialer: Dialer, read_timeout: Duration) -> Self {
+    pub(super) fn new(dialer: Dialer, purpose: Purpose, read_timeout: Duration) -> Self {
         Self(Arc::new(Inner {
             dialer: Arc::new(dialer),
+            purpose,
             read_timeout,
             watches: Mutex::default(),
             requests: Mutex::default(),
@@ -130,8 +132,8 @@ impl Inner {
         if let Some((_, error)) = pool.failure.as_ref().filter(|(failed, _)| *failed > queued) {
             anyhow::bail!("{error}");
         }
-        let dialer = self.dialer.clone();
-        let dial = || tokio::spawn(async move { dialer.dial(Purpose::Requests).await });
+        let (dialer, purpose) = (self.dialer.clone(), self.purpose);
+        let dial = || tokio::spawn(async move { dialer.dial(purpose).await });
         let dialed = pool.dialing.get_or_insert_with(dial).await.unwrap_or_else(|error| Err(error.into()));
         pool.dialing = None;
         pool.failure = dialed.as_ref().err().map(|error| (Instant::now(), format!("{error:#}")));

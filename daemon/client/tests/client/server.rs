@@ -23,6 +23,8 @@ type Chunk = Result<Frame<Bytes>, Infallible>;
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     ca: Vec<u8>,
+    /// Its own certificate, in PEM.
+    pub(crate) certificate: String,
     state: Arc<Mutex<State>>,
 }
 
@@ -55,7 +57,12 @@ impl Server {
         config.alpn_protocols = vec![b"h2".to_vec()];
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let state = Arc::new(Mutex::new(State { items, ..State::default() }));
-        let server = Self { address: listener.local_addr().unwrap(), ca: authority.der().to_vec(), state };
+        let server = Self {
+            address: listener.local_addr().unwrap(),
+            ca: authority.der().to_vec(),
+            certificate: identity.certificate.clone(),
+            state,
+        };
         tokio::spawn(server.clone().accept(listener, Arc::new(config).into()));
         server
     }
