@@ -86,9 +86,10 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The state on which an attempt at a write is based; the first is number 0.
+    /// The state on which an attempt at a write is based; the first is number 0. A later one needs no read barrier: this
+    /// server has applied the write that made the last one fail.
     async fn view_for(&self, attempt: usize) -> Result<View, Failure> {
-        if self.caught_up && attempt == 0 {
+        if self.caught_up || attempt > 0 {
             return Ok(self.api.replica.view());
         }
         newest(&self.api.replica).await

@@ -17,7 +17,6 @@ use super::{Call, answer, metadata};
 use crate::admission::{self, Attributes, Operation};
 use crate::api::strategy::Change;
 use crate::response::{Failure, Response};
-use crate::storage;
 
 /// The finalizer that keeps an object until its dependents are orphaned.
 const ORPHAN: &str = "orphan";
@@ -83,8 +82,8 @@ pub(crate) async fn delete_object(
     let call = writing.call;
     let key = call.served.object_key(namespace, name);
     let missing = || Status::not_found(&call.group_resource(), name);
-    for _ in 0..ATTEMPTS {
-        let view = storage::newest(&call.api.replica).await?;
+    for attempt in 0..ATTEMPTS {
+        let view = call.view_for(attempt).await?;
         let current = view.get(&key).ok_or_else(missing)?;
         check_preconditions(call, options, &current.meta.uid, &current.revision.to_string())?;
         let old = call.served.value(current)?;

@@ -15,13 +15,17 @@ use serde_json::Value;
 use super::create::{create_object, match_namespace, unversioned};
 use super::generation::{desired_differs, is_no_op};
 use super::options::WriteOptions;
-use super::write::{ATTEMPTS, Writing, Written, rejected};
+use super::write::{Writing, Written, rejected};
 use super::{Call, input, metadata};
 use crate::admission::{self, Operation};
 use crate::api::strategy::Change;
 use crate::authorization::Attributes;
 use crate::object_meta;
 use crate::response::{Failure, Response};
+
+/// How often a change is attempted while others write the object. kube-apiserver goes on until the request times out,
+/// and on a line of 500 ms these last as long.
+const ATTEMPTS: usize = 128;
 
 /// Replaces the object in the path by the one in the body.
 pub(crate) async fn update(call: &Call<'_>, body: &Bytes) -> Result<Response, Failure> {
