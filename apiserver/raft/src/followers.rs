@@ -129,6 +129,17 @@ impl Followers {
         })
     }
 
+    /// The number of the last request.
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests
+    }
+
+    /// Whether this is the member, or it has accepted `term` in a request after the one with the number `after`.
+    pub(crate) fn confirms(&self, member: u64, term: u64, after: u64) -> bool {
+        let follower = self.members.get(&member).filter(|_| self.term == term);
+        member == self.own || follower.is_some_and(|it| it.answered > after && it.suspended.is_none())
+    }
+
     /// Records what a follower has said about its disk.
     pub(crate) fn set_nearly_full(&mut self, sent: &Sent, nearly_full: bool) {
         self.members.entry(sent.to).and_modify(|follower| follower.nearly_full = nearly_full);

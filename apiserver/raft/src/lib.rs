@@ -17,6 +17,7 @@ mod message;
 mod network;
 mod paths;
 mod peer;
+mod pipeline;
 mod prefixes;
 mod proposer;
 mod recover;

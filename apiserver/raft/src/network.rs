@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
+use futures::stream::{BoxStream, FuturesUnordered, Stream};
 use litek8s_store::DecodeError;
 use litek8s_store::codec::Reader;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -33,9 +33,10 @@ use crate::message::{
 };
 use crate::paths::Paths;
 use crate::peer::{Peer, Transport, leads_home};
+use crate::pipeline::{self, Append, Follower, Progress, Response};
 use crate::prefixes::CommonPrefixes;
 use crate::snapshot::{SnapshotFile, notes};
-use crate::types::{RaftVote, Snapshot, SnapshotMeta, TypeConfig};
+use crate::types::{LogId, RaftVote, Snapshot, SnapshotMeta, TypeConfig};
 use crate::uptime::Uptime;
 
 /// The size of the pieces in which a snapshot is sent, in bytes.
@@ -92,6 +93,8 @@ pub(crate) struct Whereabouts {
 pub(crate) struct Link {
     network: Network,
     to: Peer,
+    /// The last entry of the previous request, if that was a step of the search and the follower has it.
+    searched: Mutex<Option<LogId>>,
 }
 
 impl Network {
@@ -149,14 +152,8 @@ impl Network {
         self.paths.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn prefixes(&self) -> MutexGuard<'_, CommonPrefixes> {
+    pub(crate) fn prefixes(&self) -> MutexGuard<'_, CommonPrefixes> {
         self.prefixes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether this server has applied no entry of `term` yet, and so has begun no read as its leader.
-    fn is_taking_over(&self, term: u64) -> bool {
-        let Some(metrics) = self.metrics.get() else { return false };
-        metrics.borrow_watched().last_applied.is_none_or(|id| id.leader_id.term < term)
     }
 
     /// Records that this server does not lead in `term` or an earlier one.
@@ -226,7 +223,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Link {
-        Link { network: self.clone(), to: Peer::of(target, node) }
+        Link { network: self.clone(), to: Peer::of(target, node), searched: Mutex::default() }
     }
 }
 
@@ -270,34 +267,64 @@ impl Link {
             }
         }
     }
-}
 
-impl RaftNetworkV2<TypeConfig> for Link {
-    type SnapshotData = SnapshotFile;
-
-    async fn append_entries(
-        &mut self,
-        mut rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let trimmed = self.network.prefixes().trim(self.to.id, &mut rpc);
-        // Any answer also confirms the leadership for the reads before it. Later ones must come from the follower.
-        if trimmed && rpc.entries.is_empty() && self.network.is_taking_over(rpc.vote.leader_id().term) {
+    /// Handles one request of openraft, and shortens its search for the end of the follower's log: see
+    /// [`crate::prefixes`].
+    async fn replicate(&self, mut rpc: Append, overlaps: bool, timeout: Duration) -> Response {
+        let term = rpc.vote.leader_id().term;
+        let searched = || self.searched.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_certain = || self.network.prefixes().is_certain(self.to.id, term);
+        let follows_step = searched().take().is_some_and(|id| Some(id) == rpc.prev_log_id);
+        if follows_step && rpc.entries.is_empty() && is_certain() {
+            // It only tells what is committed, so the next step need not wait for its answer.
+            let (network, to) = (self.network.clone(), self.to.clone());
+            drop(crate::runtime::spawn(async move {
+                network.ask(&to, &Request::Append(rpc), timeout).await.is_ok()
+            }));
             return Ok(AppendEntriesResponse::Success);
         }
+        if rpc.entries.first().is_none_or(|entry| entry.log_id.leader_id.term == term) {
+            return self.deliver(rpc, overlaps, timeout).await;
+        }
+        self.ask_for_prefix(term, timeout).await?;
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let trimmed = self.network.prefixes().trim(self.to.id, &mut rpc);
+        let response = match rpc.entries.is_empty() && is_certain() {
+            true => AppendEntriesResponse::Success,
+            false => self.deliver(rpc, overlaps, timeout).await?,
+        };
+        if trimmed && response.is_conflict() {
+            let error = io::Error::other("its log is not what it seemed at the election");
+            return Err(RPCError::Network(NetworkError::new(&error)));
+        }
+        *searched() = last.filter(|_| matches!(response, AppendEntriesResponse::Success));
+        Ok(response)
+    }
+
+    /// Asks a follower whose vote has not arrived where its log ends. A pre-vote tells that, and changes nothing.
+    async fn ask_for_prefix(&self, term: u64, timeout: Duration) -> Result<(), RPCError<TypeConfig>> {
+        if self.network.prefixes().has_answered(self.to.id, term) {
+            return Ok(());
+        }
+        let own_end = self.network.prefixes().own_end(term);
+        let request = VoteRequest::new(RaftVote::new(term, self.network.identity.node), own_end);
+        let response = self.ask(Request::PreVote(request.clone()), timeout, read_voted).await?;
+        self.network.prefixes().record(self.to.id, &request, &response);
+        Ok(())
+    }
+
+    /// Sends entries or a heartbeat, and records the answer.
+    async fn deliver(&self, rpc: Append, overlaps: bool, timeout: Duration) -> Response {
+        let term = rpc.vote.leader_id().term;
         let (previous, last) =
             (rpc.prev_log_id.map(|id| id.index), rpc.entries.last().map(|entry| entry.log_id.index));
-        let sent = self.network.followers().send(self.to.id, rpc.vote.leader_id().term, Instant::now());
+        let sent = self.network.followers().send(self.to.id, term, Instant::now());
         let (response, nearly_full) = match last {
-            None => self.heartbeat(rpc, option.hard_ttl()).await?,
-            Some(_) => self.append(rpc, APPEND_TIME).await?,
+            None if !overlaps => self.heartbeat(rpc, timeout).await?,
+            Some(_) | None => self.append(rpc, APPEND_TIME).await?,
         };
         if response.is_conflict() {
             self.network.prefixes().forget(self.to.id);
-            if trimmed {
-                let error = io::Error::other("its log has changed since the election");
-                return Err(RPCError::Network(NetworkError::new(&error)));
-            }
         }
         let answer = match &response {
             AppendEntriesResponse::Success => Answer::Stored(last),
@@ -313,12 +340,42 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let error = io::Error::other("it has lost entries that it acknowledged, and does not count yet");
         Err(RPCError::Unreachable(Unreachable::new(&error)))
     }
+}
+
+impl Follower for Link {
+    fn round_trip(&self) -> Option<Duration> {
+        self.network.paths().round_trip(self.to.id)
+    }
+
+    fn send(&self, request: Append, overlaps: bool, timeout: Duration) -> BoxFuture<'_, Response> {
+        Box::pin(self.replicate(request, overlaps, timeout))
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Link {
+    type SnapshotData = SnapshotFile;
+
+    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Response {
+        self.replicate(rpc, false, option.hard_ttl()).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Progress>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(std::future::ready(Ok(pipeline::run(&*self, input.boxed(), option.hard_ttl()))))
+    }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.network.prefixes().record_candidacy(&rpc);
         let voted = self.ask(Request::Vote(rpc.clone()), option.hard_ttl(), read_voted).await;
         voted.inspect(|response| self.network.prefixes().record(self.to.id, &rpc, response))
     }

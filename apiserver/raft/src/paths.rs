@@ -13,7 +13,7 @@ pub(crate) const MAX_ROUND_TRIP: Duration = Duration::from_secs(5);
 /// How many samples of a path are kept.
 const SAMPLES: usize = 8;
 /// How many samples in a row make a path slow or fast.
-const STEADY_SAMPLES: usize = 3;
+pub(crate) const STEADY_SAMPLES: usize = 3;
 
 /// The paths from this server to the others. Times are those of the [`crate::uptime::Uptime`].
 pub(crate) struct Paths {

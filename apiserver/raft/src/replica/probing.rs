@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::{Inner, Replica};
 use crate::message::Request;
 use crate::network::Network;
-use crate::paths::MAX_ROUND_TRIP;
+use crate::paths::{MAX_ROUND_TRIP, STEADY_SAMPLES};
 use crate::peer::Peer;
 use crate::runtime::spawn;
 
@@ -27,17 +27,24 @@ pub(super) async fn probe_members(replica: Weak<Inner>, heartbeat: Duration) {
         network.paths().retain(|id| members.iter().any(|member| member.id == id));
         probes.retain(|_, probe| !probe.is_finished());
         for member in members.into_iter().filter(|member| member.id != network.identity.node) {
-            probes.entry(member.id).or_insert_with(|| spawn(probe(network.clone(), member)));
+            probes
+                .entry(member.id)
+                .or_insert_with(|| spawn(probe(network.clone(), member, heartbeat * INTERVAL)));
         }
         sleep(heartbeat * INTERVAL).await;
     }
 }
 
-async fn probe(network: Network, member: Peer) {
-    let sent = network.uptime.now();
-    if let Ok(mut answer) = network.ask(&member, &Request::Hello, MAX_ROUND_TRIP).await {
-        let offer = answer.number().ok().map(Duration::from_millis);
-        network.paths().record_probe(member.id, network.uptime.now().saturating_sub(sent), offer);
+/// After an answer that took the whole `interval`, the next probe is due at once.
+async fn probe(network: Network, member: Peer, interval: Duration) {
+    for _ in 0..STEADY_SAMPLES {
+        let sent = network.uptime.now();
+        let Ok(mut answer) = network.ask(&member, &Request::Hello, MAX_ROUND_TRIP).await else { return };
+        let round_trip = network.uptime.now().saturating_sub(sent);
+        network.paths().record_probe(member.id, round_trip, answer.number().ok().map(Duration::from_millis));
+        if round_trip < interval {
+            return;
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{Lead, RETRY, Replica};
 use crate::error::ReadError;
 use crate::message::Request;
+use crate::paths::is_quorum;
 use crate::runtime::spawn;
 
 /// How long a round may take under one leader. After that, the reads that wait for it start another one.
@@ -151,10 +152,15 @@ impl Replica {
     async fn round(&self) -> Option<u64> {
         match self.lead(Instant::now() + ROUND).await? {
             Lead::Own(term) => {
+                let network = &self.inner.network;
+                let before = network.followers().requests();
                 let confirmed = self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+                // openraft also counts answers that no follower gave: see `prefixes`.
+                let is_real =
+                    is_quorum(&network.voters(), |id| network.followers().confirms(id, term, before));
                 confirmed
                     .ok()
-                    .filter(|_| self.elected_term() == Some(term))
+                    .filter(|_| is_real && self.elected_term() == Some(term))
                     .map(|confirmed| confirmed.read_log_id().index())
             }
             Lead::Other(leader) => tokio::select! {

@@ -71,8 +71,12 @@ impl Replica {
                 message::answer(|to| write_vote(to, &vote))
             }
             Request::Transfer(transfer) => {
-                let handled = raft.handle_transfer_leader(transfer).await.map_err(io::Error::other)?;
+                let handled =
+                    raft.handle_transfer_leader(transfer.clone()).await.map_err(io::Error::other)?;
                 handled.map_err(io::Error::other)?;
+                if *transfer.to_node_id() == self.inner.identity.node {
+                    self.inner.network.prefixes().record_transfer(&transfer);
+                }
                 message::answer(|_| Ok(()))
             }
             Request::Hello => message::answer(|to| self.offer().map_or(Ok(()), |millis| to.number(millis))),

@@ -99,6 +99,19 @@ fn a_leader_on_a_slow_line_hands_over_and_fails_no_request() {
 }
 
 #[test]
+fn a_slow_server_serves_within_four_round_trips_of_an_election_without_it() {
+    simulate(async |cluster| {
+        serve(cluster, 10).await;
+        cluster.network.delay(1, SECOND);
+        let mut leadership = server(cluster, 1).replica.leadership();
+        tokio::time::timeout(SECOND * 20, leadership.wait_for(|now| !now.leader)).await.unwrap().unwrap();
+        write_within(cluster, SECOND * 5).await;
+        let read = tokio::time::timeout(SECOND * 4, server(cluster, 1).replica.read_barrier());
+        read.await.unwrap().unwrap();
+    });
+}
+
+#[test]
 fn a_follower_on_a_slow_line_serves_and_deposes_nobody() {
     simulate(async |cluster| {
         let before = leader(cluster);
@@ -106,6 +119,20 @@ fn a_follower_on_a_slow_line_serves_and_deposes_nobody() {
         serve(cluster, 10).await;
         server(cluster, 2).replica.read_barrier().await.unwrap();
         assert_eq!(leader(cluster), before);
+    });
+}
+
+#[test]
+fn a_write_at_a_slow_follower_takes_one_round_trip_beside_other_writes() {
+    simulate(async |cluster| {
+        cluster.network.delay(2, SECOND);
+        sleep(SECOND * 20).await;
+        let writes = async {
+            for _ in 0..8 {
+                write_within(cluster, SECOND * 3 / 2).await;
+            }
+        };
+        tokio::join!(biased; writes, serve(cluster, 10));
     });
 }
 
