@@ -69,18 +69,17 @@ pub struct Options {
     /// The timers of Raft.
     #[command(flatten)]
     pub heartbeat: Heartbeat,
-    /// Take regular backups of the whole cluster, encrypted with the passphrase in this file; without it there are none.
+    /// File with the passphrase of scheduled backups; by default a random one in DIR/secrets-encryption/snapshot-passphrase.
     #[arg(long, value_name = "FILE")]
     pub snapshot_passphrase_file: Option<PathBuf>,
     /// Time between two scheduled backups, for example 30m or 12h.
-    #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = interval,
-        requires = "snapshot_passphrase_file")]
+    #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = interval)]
     pub snapshot_interval: Duration,
     /// How many scheduled backups to keep.
-    #[arg(long, value_name = "N", default_value = "5", requires = "snapshot_passphrase_file")]
+    #[arg(long, value_name = "N", default_value = "5")]
     pub snapshot_keep: NonZeroUsize,
     /// Where to write scheduled backups; DIR/snapshots by default.
-    #[arg(long, value_name = "DIR", requires = "snapshot_passphrase_file")]
+    #[arg(long, value_name = "DIR")]
     pub snapshot_dir: Option<PathBuf>,
     /// The server's URL in the administrator's kubeconfig; the first listening address by default.
     #[arg(long, value_name = "URL")]
@@ -160,6 +159,9 @@ pub struct ControllerOptions {
     /// Do not tell dead nodes from cut-off ones: only the grace period and tolerations count, as in Kubernetes.
     #[arg(long)]
     pub disable_node_reachability: bool,
+    /// Detach a CSI volume that a silent node may have mounted only when the node is tainted as out of service.
+    #[arg(long)]
+    pub disable_force_detach_on_timeout: bool,
     /// How often each HorizontalPodAutoscaler is compared with its metrics.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = sync_period)]
     pub horizontal_pod_autoscaler_sync_period: Duration,
@@ -185,6 +187,7 @@ impl Default for ControllerOptions {
             default_not_ready_toleration_seconds: DEFAULT_TOLERATION_SECONDS,
             default_unreachable_toleration_seconds: DEFAULT_TOLERATION_SECONDS,
             disable_node_reachability: false,
+            disable_force_detach_on_timeout: false,
             horizontal_pod_autoscaler_sync_period: Duration::from_secs(15),
             horizontal_pod_autoscaler_downscale_stabilization: Duration::from_secs(300),
             disable_suite: false,

@@ -9,6 +9,7 @@ mod identities;
 mod leader;
 mod member;
 mod startup;
+mod upgrade;
 mod upkeep;
 
 use std::net::SocketAddr;
@@ -123,10 +124,11 @@ impl Server {
         mut controllers: ControllerOptions,
         oidc: OidcOptions,
         credentials: CredentialOptions,
+        default_snapshots: bool,
         inherited: Vec<TcpListener>,
     ) -> anyhow::Result<Self> {
         check(&options)?;
-        let schedule = Schedule::of(&options)?;
+        let schedule = Schedule::of(&options, default_snapshots)?;
         let chosen_tokens = credentials.chosen_tokens(&options)?;
         litek8s_daemon::mounts::wait(&options.data_dir).await;
         litek8s_daemon::files::private_directory(&options.data_dir)
@@ -140,6 +142,7 @@ impl Server {
         let mut startup = Startup::new(&options, &controllers);
         let advertised = advertised(&options, &addresses, &startup).await;
         startup.check_directory(&options, advertised).await?;
+        upgrade::snapshot(&options, schedule.as_ref()).await;
         let mut member = Member::prepare(&options, advertised, &startup).await?;
         startup.prepare(&mut options, member.joined());
         let (replica, encryption) = member.open_replica(&options).await?;

@@ -58,7 +58,7 @@ pub(crate) fn no_quorum(status: &ReplicaStatus) -> String {
             "the cluster was recovered without this server, which joins it with its next start".to_owned()
         }
         _ if status.sent_away => {
-            "the cluster has sent this server away: it may join again with an empty data directory".to_owned()
+            "the cluster has sent this server away: it may join again after `litek8s server reset`".to_owned()
         }
         // Such a server hears of no quorum, although the others may have one.
         _ if status.full => "the disk is full".to_owned(),

@@ -34,6 +34,9 @@ pub(crate) struct Arguments {
     /// Run the controllers in this process, while it is the leader
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) controllers: bool,
+    /// Take no scheduled backups, and none before an upgrade, unless --snapshot-passphrase-file is given
+    #[arg(long, help_heading = None)]
+    disable_snapshots: bool,
     /// Apply the manifests in this folder, and again whenever they change; DIR/manifests by default
     #[arg(long, value_name = "DIR", help_heading = None)]
     manifests_dir: Option<PathBuf>,
@@ -102,6 +105,7 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
     let builder = Server::builder(options)
         .controllers(built_in)
+        .default_snapshots(!arguments.disable_snapshots)
         .oidc(arguments.oidc)
         .credentials(arguments.credentials);
     let Some(server) = shutdown.run_until_cancelled(builder.open()).await else {

@@ -152,6 +152,8 @@ pub(crate) enum Server {
     Remove(litek8s_apiserver::servers::command::Remove),
     /// Turn a surviving server into a new cluster after a majority is permanently lost; first shows what may be lost
     Recover(litek8s_apiserver::servers::recover::Recover),
+    /// Set a stopped server's files aside, so that it can join or begin a cluster; its node's volumes stay
+    Reset(litek8s_apiserver::servers::reset::Reset),
     /// Back up the whole cluster into one encrypted file, and restore it
     #[command(subcommand, mut_subcommand("verify", with_output))]
     Snapshot(Snapshot),
@@ -164,7 +166,14 @@ pub(crate) enum Snapshot {
     /// Check a snapshot, and show what is in it
     Verify(litek8s_apiserver::servers::snapshot::Verify),
     /// Start a new cluster of one server from a snapshot
-    Restore(litek8s_apiserver::servers::snapshot::Restore),
+    #[group(skip)]
+    Restore {
+        #[command(flatten)]
+        flags: litek8s_apiserver::servers::snapshot::Restore,
+        /// Set the files of the server that is in the directory aside; its node's volumes stay
+        #[arg(long)]
+        replace: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -137,7 +137,14 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => {
                 snapshot::verify_as(&verify, cli.output.format)
             }
-            Command::Server(Server::Snapshot(Snapshot::Restore(restore))) => snapshot::restore(restore).await,
+            Command::Server(Server::Snapshot(Snapshot::Restore { flags, replace })) => {
+                if replace {
+                    snapshot::replace(flags).await
+                } else {
+                    snapshot::restore(flags).await
+                }
+            }
+            Command::Server(Server::Reset(reset)) => reset.run().await,
             Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
             Command::Certificate(command) => interruptible(command.run_as(cli.output.format)).await,
             Command::Token(command) => interruptible(command.run_as(cli.output.format)).await,

@@ -33,6 +33,7 @@ pub use plan::{Event, Item, Plan};
 #[derive(Debug, Default)]
 pub struct AttachDetach {
     cluster: Cluster,
+    is_force_detach_disabled: bool,
     /// By node.
     unmount_deadlines: BTreeMap<Arc<str>, node::Deadlines>,
     /// The warnings that hold for each volume, so that each is recorded once.
@@ -49,6 +50,11 @@ impl AttachDetach {
         (this, items)
     }
 
+    /// With `true`, no timeout takes a volume from a node that may have it mounted; only its taint does.
+    pub fn disable_force_detach(&mut self, disabled: bool) {
+        self.is_force_detach_disabled = disabled;
+    }
+
     /// Takes the new state of any object, `None` if it was deleted, and returns the items to sync.
     pub fn apply(&mut self, key: &ObjectKey, object: Option<&Object>) -> BTreeSet<Item> {
         index::apply(&mut self.cluster, key, object)
@@ -59,7 +65,8 @@ impl AttachDetach {
         match item {
             Item::Node(name) => {
                 let earlier = self.unmount_deadlines.remove(name).unwrap_or_default();
-                let (plan, deadlines) = node::decide(&self.cluster, name, &earlier, now);
+                let (plan, deadlines) =
+                    node::decide(&self.cluster, name, &earlier, !self.is_force_detach_disabled, now);
                 if !deadlines.is_empty() {
                     self.unmount_deadlines.insert(name.clone(), deadlines);
                 }

@@ -21,10 +21,12 @@ pub(crate) fn decide(
     cluster: &Cluster,
     name: &Arc<str>,
     earlier: &Deadlines,
+    force_on_timeout: bool,
     now: Timestamp,
 ) -> (Plan, Deadlines) {
     let node = cluster.nodes.get(name);
-    let mut sync = NodeSync { node, earlier, now, plan: Plan::default(), deadlines: Deadlines::new() };
+    let mut sync =
+        NodeSync { node, earlier, force_on_timeout, now, plan: Plan::default(), deadlines: Deadlines::new() };
     let mut attached = BTreeSet::new();
     for volume in cluster.volumes_of(name) {
         let Some(attachment) = cluster.attachment(volume, name).filter(|it| it.deleted.is_none()) else {
@@ -56,6 +58,7 @@ pub(crate) fn decide(
 struct NodeSync<'a> {
     node: Option<&'a Node>,
     earlier: &'a Deadlines,
+    force_on_timeout: bool,
     now: Timestamp,
     plan: Plan,
     deadlines: Deadlines,
@@ -71,6 +74,7 @@ impl NodeSync<'_> {
         let cause = match self.node.map_or(Health::NotReady, |node| node.health) {
             Health::Ready | Health::CutOff => return false,
             Health::OutOfService => format!("it has the taint {OUT_OF_SERVICE}"),
+            Health::NotReady if !self.force_on_timeout => return false,
             Health::NotReady => {
                 let deadline = self.earlier.get(volume).copied().unwrap_or(self.now + UNMOUNT_TIMEOUT);
                 self.deadlines.insert(volume.clone(), deadline);

@@ -50,9 +50,14 @@ struct Head {
 /// A description of why there is none.
 pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read + Send>, String> {
     let snapshot = replica.export().await?;
+    Ok(Box::new(Cursor::new(head(shared)?).chain(snapshot)))
+}
+
+/// The first line of the content.
+pub(crate) fn head(shared: &Shared) -> Result<Vec<u8>, String> {
     let mut head = serde_json::to_vec(&Head { files: shared.read()? }).map_err(|error| error.to_string())?;
     head.push(b'\n');
-    Ok(Box::new(Cursor::new(head).chain(snapshot)))
+    Ok(head)
 }
 
 /// Writes a backup. It encrypts what is written into it. The file, with mode 0600, appears only when it is complete.

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 
 pub(crate) use cluster::answer;
 pub use cluster::{follow, handle, handles};
+pub(crate) use keys::{REPLACED, set_damaged_keys_aside};
 
 use disk::EncryptedDisk;
 

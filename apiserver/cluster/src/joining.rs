@@ -99,7 +99,7 @@ impl Application<'_> {
         };
         ensure!(
             is_same_cluster,
-            "{} belongs to another cluster: empty it, or give another --data-dir",
+            "{0} belongs to another cluster: to leave that one, run `litek8s server reset --data-dir {0}`, which keeps the volumes",
             self.data_dir.display()
         );
         let told = told(server, &ca).await?;

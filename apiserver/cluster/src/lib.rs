@@ -26,6 +26,7 @@ pub mod quorum;
 pub mod raft_port;
 pub mod record;
 pub mod recover;
+pub mod reset;
 mod retry;
 pub mod shared;
 pub mod snapshot;

@@ -4,7 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
+use litek8s_daemon::files;
 use litek8s_daemon::text::{self, BOM};
 
 use crate::backup::Backup;
@@ -25,6 +27,19 @@ impl Passphrase {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let read = text::read_bytes(path).and_then(|bytes| Self::of(path, &bytes));
         read.with_context(|| format!("read the passphrase in {}", path.display()))
+    }
+
+    /// Writes 256 random bits into a file, unless it exists.
+    pub fn generate(path: &Path) -> anyhow::Result<()> {
+        if path.symlink_metadata().is_ok() {
+            return Ok(());
+        }
+        let mut secret = [0; 32];
+        aws_lc_rs::rand::fill(&mut secret).ok().context("failed to get random bytes")?;
+        path.parent()
+            .map_or(Ok(()), files::private_directory)
+            .and_then(|()| files::write_private(path, (BASE64_STANDARD.encode(secret) + "\n").as_bytes()))
+            .with_context(|| format!("write {}", path.display()))
     }
 
     fn of(path: &Path, bytes: &[u8]) -> std::io::Result<Self> {

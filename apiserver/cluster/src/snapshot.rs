@@ -12,24 +12,22 @@ use http::Method;
 use http_body_util::BodyExt;
 use litek8s_client::transport::http1_client;
 use litek8s_daemon::join_token::TokenSource;
-use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::output::{Format, print};
 use litek8s_daemon::{files, pki};
-use litek8s_raft::{Peer, Summary};
+use litek8s_raft::{Peer, Remains, Summary};
 use litek8s_store::{Command, Precondition};
 
-use crate::backup::Saving;
+use crate::backup::{Saving, head};
 use crate::encryption::Encryption;
 use crate::joining::{config, fetch_ca, unanswered};
 use crate::passphrase::Passphrase;
 use crate::protocol::SNAPSHOT_PATH;
 use crate::retry;
-use crate::shared::SHARED;
-use crate::{lease, membership};
+use crate::shared::{SHARED, Shared};
+use crate::{lease, membership, reset};
 
-/// A file that marks a data directory during a restore. Starting a server there before the restore is complete would
-/// give the cluster new keys.
-const RESTORING: &str = "restoring";
+/// The passphrase that a server with the default directory makes for its snapshots.
+const GENERATED_PASSPHRASE: &str = "/var/lib/litek8s/secrets-encryption/snapshot-passphrase";
 /// The read timeout of a request for a snapshot, which the server has to write before it answers.
 const WRITING: Duration = Duration::from_secs(600);
 
@@ -55,7 +53,7 @@ pub struct Verify {
     /// The snapshot.
     pub file: PathBuf,
     /// File with the snapshot's passphrase.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", default_value = GENERATED_PASSPHRASE)]
     pub passphrase_file: PathBuf,
 }
 
@@ -65,9 +63,9 @@ pub struct Restore {
     /// The snapshot.
     pub file: PathBuf,
     /// File with the snapshot's passphrase.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", default_value = GENERATED_PASSPHRASE)]
     pub passphrase_file: PathBuf,
-    /// The data directory of the new server; there must be no cluster in it yet.
+    /// The data directory of the server, which must not run.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
     pub data_dir: PathBuf,
     /// The name of the server, as `litek8s apiserver` will have it; the host's name by default.
@@ -121,6 +119,17 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
     Ok(print(report(&save.file, summary.with_context(written)?))?)
 }
 
+/// Writes the content of a backup of all that a server has which does not run, committed or not.
+///
+/// # Errors
+/// When its files are in use or damaged, or `to` fails.
+pub fn write_stopped(data_dir: &Path, shared: &Shared, to: &mut dyn Write) -> anyhow::Result<()> {
+    to.write_all(&head(shared).map_err(anyhow::Error::msg)?)?;
+    let mut config = litek8s_raft::Config::new(data_dir, "");
+    Encryption::open_existing(&mut config)?;
+    Ok(Remains::read(config)?.export(to)?)
+}
+
 /// Verifies a snapshot by reading all of it, and prints a summary.
 pub async fn verify(verify: Verify) -> anyhow::Result<()> {
     verify_as(&verify, Format::Text)
@@ -138,25 +147,36 @@ pub fn verify_as(verify: &Verify, format: Format) -> anyhow::Result<()> {
 
 /// Creates a data directory from a snapshot: a new cluster of one server, with the objects and keys of the old one.
 pub fn restore(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(unpack(restore))
+    Box::pin(unpack(restore, false))
 }
 
-async fn unpack(restore: Restore) -> anyhow::Result<()> {
+/// Like [`restore`], but the files of a server that is in the directory are [set aside](reset).
+pub fn replace(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(unpack(restore, true))
+}
+
+async fn unpack(restore: Restore, replace: bool) -> anyhow::Result<()> {
     let backup = Passphrase::read(&restore.passphrase_file)?.open(&restore.file)?;
-    let directory = &restore.data_dir;
-    litek8s_daemon::mounts::wait(directory).await;
-    let _lock = DirectoryLock::acquire(directory).await?;
     for name in SHARED {
-        let path = directory.join(name);
-        if path.exists() {
-            bail!("{} is there already; restore into a new directory", path.display());
-        }
         ensure!(backup.files.contains_key(name), "{} holds no {name}", restore.file.display());
+    }
+    let verified = litek8s_raft::verify(|| backup.snapshot());
+    verified.with_context(|| format!("nothing was changed: {}", restore.file.display()))?;
+    let directory = &restore.data_dir;
+    let _lock = reset::lock(directory).await?;
+    if replace || directory.join(reset::MARKER).exists() {
+        reset::set_aside(directory)?;
+    } else {
+        ensure!(
+            !SHARED.iter().chain(&["raft/identity"]).any(|name| directory.join(name).exists()),
+            "{} holds a server already: --replace sets its files aside and keeps the volumes. The cluster's objects \
+             then go back to the time of the snapshot",
+            directory.display()
+        );
+        reset::begin(directory)?;
     }
     files::private_directory(&directory.join("pki"))
         .with_context(|| format!("make {}", directory.display()))?;
-    let note = directory.join(RESTORING);
-    files::write_private(&note, b"").with_context(|| format!("write {}", note.display()))?;
     let name = crate::options::server_name(restore.node_name.as_deref());
     let peer = Peer { id: 0, name, address: String::new(), witness: false };
     let mut store = litek8s_raft::Config::new(directory, peer.name.clone());
@@ -168,21 +188,24 @@ async fn unpack(restore: Restore) -> anyhow::Result<()> {
         let text = backup.files.get(name).map(String::as_str).unwrap_or_default();
         files::write_private(&path, text.as_bytes()).with_context(|| format!("write {}", path.display()))?;
     }
-    std::fs::remove_file(&note)
-        .and_then(|()| std::fs::File::open(directory)?.sync_all())
-        .with_context(|| format!("remove {}", note.display()))?;
+    reset::finish(directory)?;
     print(report(directory, summary))?;
     println!(
-        "start it: litek8s apiserver --data-dir {} --listen 0.0.0.0:6443 --cluster-init",
-        directory.display()
+        "Stop the cluster's other servers; they can join this one after `litek8s server reset`.\n\
+         Start it with its former flags: `systemctl start litek8s-server`, or on a new machine `litek8s install server`.\n\
+         An application that is younger than the snapshot needs `litek8s volume restore NAMESPACE/CLAIM` before it is\n\
+         applied again, or it may start empty."
     );
     Ok(())
 }
 
-/// Refuses a data directory whose restore was not completed.
+/// Refuses a data directory whose restore or reset was not completed.
 pub fn check_restored(directory: &Path) -> anyhow::Result<()> {
-    let (whole, at) = (!directory.join(RESTORING).exists(), directory.display());
-    ensure!(whole, "the restore into {at} did not end: remove that directory and restore again");
+    let (whole, at) = (!directory.join(reset::MARKER).exists(), directory.display());
+    ensure!(
+        whole,
+        "a reset or restore of {at} did not end: delete nothing, and run that reset or restore again"
+    );
     Ok(())
 }
 

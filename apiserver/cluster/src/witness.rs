@@ -109,6 +109,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
         }
         _ => None,
     };
+    crate::snapshot::check_restored(directory)?;
     let opening = Pass::open(directory, &name, &address, joining.as_ref(), options.heartbeat);
     let Some(pass) = shutdown.run_until_cancelled(opening).await else { return Ok(()) };
     let mut pass = pass?;
@@ -123,7 +124,7 @@ async fn serve_votes(options: Options, shutdown: CancellationToken) -> anyhow::R
     let opened = port.threads().run(Replica::open(config)).await?;
     let replica = opened.with_context(|| {
         format!(
-            "cannot open {} (if it is damaged, empty it and join again with --server)",
+            "cannot open {0} (if it is damaged, run `litek8s server reset --data-dir {0}` and join again with --server)",
             directory.display()
         )
     })?;
@@ -193,7 +194,7 @@ async fn vote(
             pass.note_member()?;
         }
         match (replica.status().in_touch, votes()) {
-            (_, false) => ready.unready("the cluster has no such witness: remove DIR and join again"),
+            (_, false) => ready.unready("the cluster has no such witness: stop it, run `litek8s server reset --data-dir DIR` and join again"),
             (false, true) => ready.unready("no leader is heard of"),
             (true, true) => ready.ready(),
         }

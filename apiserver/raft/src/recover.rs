@@ -76,6 +76,14 @@ impl Remains {
         self.state.store.view()
     }
 
+    /// Writes that state as a snapshot, which [`crate::restore()`] takes.
+    ///
+    /// # Errors
+    /// Those of `to`.
+    pub fn export(&self, to: &mut dyn std::io::Write) -> std::io::Result<()> {
+        crate::snapshot::write(to, &self.state)
+    }
+
     /// The term and index of the last log entry. Of several servers, the one with the greatest pair has the most data.
     pub fn end(&self) -> (u64, u64) {
         (self.end.term, self.end.index)

@@ -55,6 +55,11 @@ impl Replica {
         self.snapshots().open_current().map_err(|error| format!("the snapshot cannot be read: {error}"))
     }
 
+    /// The bytes of the newest snapshot of the store.
+    pub fn snapshot_size(&self) -> u64 {
+        self.snapshots().size()
+    }
+
     /// Waits until there is a snapshot of everything that this server has applied now.
     pub(crate) async fn write_snapshot(&self) -> Result<(), String> {
         let wanted = self.status().applied;

@@ -18,7 +18,7 @@ use crate::types::{LogId, Payload, SnapshotMeta, StoredMembership};
 use format::{Checked, InOrder, encode};
 
 pub use format::{Opened, check};
-pub(crate) use format::{decode, notes};
+pub(crate) use format::{decode, notes, write};
 
 const UNFINISHED: &str = "snapshot.tmp";
 /// How far a restore or a recovery advances the revision at least: eleven days of a thousand writes a second.

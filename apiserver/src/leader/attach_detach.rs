@@ -37,6 +37,7 @@ impl Controller for Attachments {
     fn list(&mut self, cx: &Context<'_>, queue: &mut WorkQueue) {
         let (state, items) = AttachDetach::new(cx.view);
         self.state = state;
+        self.state.disable_force_detach(cx.api.controllers.disable_force_detach_on_timeout);
         queue.extend(items.iter().map(Item::key));
     }
 

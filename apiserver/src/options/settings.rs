@@ -25,7 +25,7 @@ struct Setting {
     value: fn(&Options, &ControllerOptions) -> String,
 }
 
-const SETTINGS: [Setting; 15] = [
+const SETTINGS: [Setting; 16] = [
     Setting { flag: API_VIP, default: ApiVips::NONE, value: |_, c| c.api_vip.to_string() },
     Setting { flag: SERVICE_CIDR, default: "10.43.0.0/16", value: |o, _| list(&o.service_cidr) },
     Setting { flag: CLUSTER_CIDR, default: "10.42.0.0/16", value: |o, _| list(&o.cluster_cidr) },
@@ -66,6 +66,11 @@ const SETTINGS: [Setting; 15] = [
         flag: "disable-node-reachability",
         default: "false",
         value: |_, c| c.disable_node_reachability.to_string(),
+    },
+    Setting {
+        flag: "disable-force-detach-on-timeout",
+        default: "false",
+        value: |_, c| c.disable_force_detach_on_timeout.to_string(),
     },
     Setting {
         flag: "horizontal-pod-autoscaler-sync-period",
@@ -164,6 +169,7 @@ pub(crate) fn apply(
         parsed.controllers.default_not_ready_toleration_seconds;
     controllers.default_unreachable_toleration_seconds =
         parsed.controllers.default_unreachable_toleration_seconds;
+    controllers.disable_force_detach_on_timeout = parsed.controllers.disable_force_detach_on_timeout;
     controllers.disable_node_reachability = parsed.controllers.disable_node_reachability;
     controllers.horizontal_pod_autoscaler_sync_period =
         parsed.controllers.horizontal_pod_autoscaler_sync_period;
@@ -229,6 +235,7 @@ mod tests {
             "--service-cidr 10.200.0.0/16,fd43::/112 --cluster-cidr 10.100.0.0/16 --max-object-bytes 70000 --api-vip 192.0.2.9 \
              --raft-heartbeat-ms 300 --disable-scheduler --disable-local-storage --disable-network-policy --node-monitor-grace-period 1m30s \
              --default-not-ready-toleration-seconds 0 --default-unreachable-toleration-seconds 20 --disable-node-reachability \
+             --disable-force-detach-on-timeout \
              --horizontal-pod-autoscaler-sync-period 1500ms --horizontal-pod-autoscaler-downscale-stabilization 0s",
         );
         controllers.disable_suite = true;

@@ -15,6 +15,7 @@ pub struct ServerBuilder {
     controllers: ControllerOptions,
     oidc: OidcOptions,
     credentials: CredentialOptions,
+    default_snapshots: bool,
     inherited: Option<Vec<TcpListener>>,
 }
 
@@ -25,6 +26,7 @@ impl ServerBuilder {
             controllers: ControllerOptions::default(),
             oidc: OidcOptions::default(),
             credentials: CredentialOptions::default(),
+            default_snapshots: true,
             inherited: None,
         }
     }
@@ -44,6 +46,11 @@ impl ServerBuilder {
         Self { credentials, ..self }
     }
 
+    /// Sets whether snapshots are taken even if the options name no passphrase; they are by default.
+    pub fn default_snapshots(self, default_snapshots: bool) -> Self {
+        Self { default_snapshots, ..self }
+    }
+
     /// Also listens on these sockets, in place of those that the process has inherited. Their owner can keep them open
     /// from one server to the next.
     pub fn listeners(self, inherited: Vec<TcpListener>) -> Self {
@@ -58,7 +65,15 @@ impl ServerBuilder {
                 Some(inherited) => inherited,
                 None => server::inherited().context("cannot use an inherited socket")?,
             };
-            Server::recover(self.options, self.controllers, self.oidc, self.credentials, inherited).await
+            Server::recover(
+                self.options,
+                self.controllers,
+                self.oidc,
+                self.credentials,
+                self.default_snapshots,
+                inherited,
+            )
+            .await
         })
     }
 }

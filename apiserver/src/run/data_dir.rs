@@ -16,9 +16,9 @@ const KEYS: [&str; 5] = [
     "pki/service-account.key",
 ];
 /// A file that is written only after the store was created.
-const AFTER_STORE: &str = "pki/peer.crt";
+pub(super) const AFTER_STORE: &str = "pki/peer.crt";
 
-const RESTORE: &str = "restore a snapshot into a new directory (`litek8s server snapshot restore`)";
+pub(super) const RESTORE: &str = "restore a snapshot (`litek8s server snapshot restore --replace`)";
 
 /// Refuses to start a new cluster in a directory that has held one, and has lost its store.
 pub(super) fn check_store(directory: &Path) -> anyhow::Result<()> {
@@ -34,7 +34,7 @@ pub(super) fn check_store(directory: &Path) -> anyhow::Result<()> {
     ensure!(
         !(gone && directory.join(AFTER_STORE).exists()),
         "{} is missing or empty, although a server has run here: put it back, or {RESTORE}. To begin an empty cluster \
-         with the same keys, remove {}",
+         with the same keys, which ends all pods and gives applications new, empty volumes, remove {}",
         store.display(),
         directory.join(AFTER_STORE).display()
     );
@@ -68,8 +68,8 @@ pub(super) fn advise(error: anyhow::Error, directory: &Path, clustered: bool) ->
         return error;
     }
     let join = format!(
-        "if its cluster has other servers, empty {} and join them with --server; otherwise ",
-        directory.display()
+        "if its cluster has other servers, {}, and join them with --server; otherwise ",
+        litek8s_cluster::reset::advice(directory)
     );
     let join = if clustered { join.as_str() } else { "" };
     anyhow::anyhow!(

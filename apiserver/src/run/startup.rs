@@ -65,7 +65,8 @@ impl Startup {
         advertised: SocketAddr,
     ) -> anyhow::Result<()> {
         let Some(last) = &self.last else { return Ok(()) };
-        let directory = options.data_dir.display();
+        let (directory, reset) =
+            (options.data_dir.display(), litek8s_cluster::reset::advice(&options.data_dir));
         if let Some(server) = options.server.as_ref().filter(|_| options.server != last.server)
             && let (Ok(given), Ok(own)) =
                 (options.token.read(), TokenSource::file(token_files(options).0).read())
@@ -73,8 +74,8 @@ impl Startup {
             ensure!(
                 given.ca_hash() == own.ca_hash()
                     || crate::authority::has_had(&options.data_dir.join("pki"), given.ca_hash())?,
-                "{directory} holds another cluster than the token is for: to join {server}, empty it or give another \
-                 --data-dir; to keep what it holds, leave out --server and the token"
+                "{directory} holds another cluster than the token is for: to join {server}, {reset}; \
+                 to keep what it holds, leave out --server and the token"
             );
         }
         // A short token does not say which cluster it is for, but a server that was always alone is a member of none.
@@ -83,7 +84,7 @@ impl Startup {
         {
             ensure!(
                 options.data_dir.join("cluster").exists(),
-                "{directory} holds a cluster of its own: to join {server}, empty it or give another --data-dir; to keep \
+                "{directory} holds a cluster of its own: to join {server}, {reset}; to keep \
                  what it holds, leave out --server"
             );
         }
@@ -95,7 +96,7 @@ impl Startup {
             ensure!(
                 found.ok().flatten().as_ref() != Some(&last.member),
                 "{directory} is a copy of the data directory of the server that runs at {url}: to add this machine, \
-                 empty it and join with --server, --token-file and a --node-name of its own"
+                 {reset}, and join with --server, --token-file and a --node-name of its own"
             );
         }
         Ok(())

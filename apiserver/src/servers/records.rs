@@ -39,7 +39,7 @@ pub(crate) async fn keep_records(api: Arc<Api>, pending: Arc<Mutex<Pending>>, st
     let mut warnings = Warnings::default();
     let keeping = async {
         loop {
-            let removed = "this server was removed from the cluster: stop it, or let it join with an empty data directory";
+            let removed = "this server was removed from the cluster: stop it; it can join again after `litek8s server reset`";
             warnings.report("membership", api.replica.status().sent_away.then(|| removed.to_owned()));
             if let Some(peers) = api.servers.peers() {
                 peers.follow(&api.replica);

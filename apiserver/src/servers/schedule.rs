@@ -1,12 +1,12 @@
 //! Scheduled snapshots: every server writes encrypted snapshots of the whole cluster into a directory of its own, and
 //! keeps the newest.
 
-use std::io::Read;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use jiff::{SignedDuration, Timestamp};
 use litek8s_cluster::backup::{Backup, Saving, content};
 use litek8s_cluster::passphrase::Passphrase;
@@ -18,6 +18,13 @@ use crate::options::Options;
 
 /// How often the schedule is checked, which is also the interval at which a failed snapshot is tried again.
 const CHECK: Duration = Duration::from_secs(60);
+/// How long a server runs before it takes a snapshot that no flag has asked for. A new cluster is empty, and a booting
+/// machine is busy.
+const START_DELAY: Duration = Duration::from_secs(600);
+/// How many snapshots from before upgrades are kept, beside the scheduled ones.
+const UPGRADES_KEPT: usize = 2;
+/// The passphrase that is generated. It opens the Secrets too, so it is on the medium of their key.
+const DEFAULT_PASSPHRASE: &str = "secrets-encryption/snapshot-passphrase";
 const SUFFIX: &str = ".snap";
 /// The format of the time in a file's name, in UTC.
 const TIME: &str = "%Y%m%dT%H%M%SZ";
@@ -26,7 +33,10 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 #[derive(Debug, Clone)]
 pub(crate) struct Schedule {
     directory: PathBuf,
+    is_in_data_dir: bool,
     passphrase_file: PathBuf,
+    /// Whether no flag has named the passphrase.
+    is_default: bool,
     interval: Duration,
     keep: usize,
     /// The prefix of this server's files, because several servers may share a directory.
@@ -34,20 +44,45 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule that the flags ask for; `None` without a passphrase.
+    /// The schedule that the flags ask for; `None` if they name no passphrase, unless there is one `by_default`.
     ///
     /// # Errors
     /// When the passphrase cannot be used, so that this is found at the start and not when a snapshot is needed.
-    pub(crate) fn of(options: &Options) -> anyhow::Result<Option<Self>> {
-        let Some(passphrase_file) = options.snapshot_passphrase_file.clone() else { return Ok(None) };
-        Passphrase::read(&passphrase_file)?.for_schedule()?;
+    pub(crate) fn of(options: &Options, by_default: bool) -> anyhow::Result<Option<Self>> {
+        let passphrase_file = match &options.snapshot_passphrase_file {
+            Some(file) => Passphrase::read(file)?.for_schedule().map(|_| file.clone())?,
+            None if by_default => options.data_dir.join(DEFAULT_PASSPHRASE),
+            None => return Ok(None),
+        };
         Ok(Some(Self {
             directory: options.snapshot_dir.clone().unwrap_or_else(|| options.data_dir.join("snapshots")),
             passphrase_file,
+            is_default: options.snapshot_passphrase_file.is_none(),
+            is_in_data_dir: options.snapshot_dir.is_none(),
             interval: options.snapshot_interval,
             keep: options.snapshot_keep.get(),
             prefix: format!("{}-", options.node_name()),
         }))
+    }
+
+    /// Creates the directory and the default passphrase.
+    fn prepare(&self) -> anyhow::Result<()> {
+        if self.is_default {
+            Passphrase::generate(&self.passphrase_file)?;
+        }
+        files::private_directory(&self.directory)
+            .with_context(|| format!("make {}", self.directory.display()))
+    }
+
+    /// Writes a snapshot that scheduled ones do not replace.
+    pub(crate) async fn take_before_upgrade(
+        &self,
+        content: impl FnOnce(&mut dyn Write) -> anyhow::Result<()> + Send + 'static,
+    ) -> anyhow::Result<PathBuf> {
+        self.prepare()?;
+        let series =
+            Self { prefix: format!("{}before-upgrade-", self.prefix), keep: UPGRADES_KEPT, ..self.clone() };
+        series.take(content, Timestamp::now()).await
     }
 
     /// This server's snapshots with their times, oldest first.
@@ -90,21 +125,29 @@ impl Schedule {
     }
 
     /// Writes a snapshot and verifies it. Only then are the oldest ones removed.
-    async fn take(&self, content: impl Read + Send + 'static, now: Timestamp) -> anyhow::Result<PathBuf> {
+    async fn take(
+        &self,
+        content: impl FnOnce(&mut dyn Write) -> anyhow::Result<()> + Send + 'static,
+        now: Timestamp,
+    ) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(format!("{}{}{SUFFIX}", self.prefix, now.strftime(TIME)));
         let (schedule, written) = (self.clone(), path.clone());
         tokio::task::spawn_blocking(move || schedule.write(content, &written)).await??;
         Ok(path)
     }
 
-    fn write(&self, mut content: impl Read, path: &Path) -> anyhow::Result<()> {
+    fn write(
+        &self,
+        content: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
+        path: &Path,
+    ) -> anyhow::Result<()> {
         let passphrase = Passphrase::read(&self.passphrase_file)?;
         let mut file = Saving::begin(path, passphrase.for_schedule()?)?;
-        let copied = std::io::copy(&mut content, &mut file).map_err(anyhow::Error::from);
+        let copied = content(&mut file);
         // Only the checksum is verified. Decoding the snapshot, as `litek8s server snapshot verify` does, would need
         // the memory of a second store.
         let sound = |backup: &Backup| Ok(litek8s_raft::check(backup.snapshot()?)?);
-        let written = copied.and_then(|_| file.finish(sound));
+        let written = copied.and_then(|()| file.finish(sound));
         written.with_context(|| format!("write {}", path.display()))?;
         let mut found = self.found()?;
         // With a clock that is behind, the new one looks like the oldest.
@@ -120,7 +163,9 @@ impl Schedule {
 /// Takes snapshots on schedule until `stop`.
 pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, stop: CancellationToken) {
     let Some(schedule) = schedule else { return };
-    let mut pace = tokio::time::interval(CHECK.min(schedule.interval));
+    let delay = if schedule.is_default { START_DELAY.min(schedule.interval) } else { Duration::ZERO };
+    let mut pace =
+        tokio::time::interval_at(tokio::time::Instant::now() + delay, CHECK.min(schedule.interval));
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut failing = false;
     // The directory does not exist before the first snapshot.
@@ -162,14 +207,21 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
 
 /// `stop` ends only the wait for the cluster. A write cannot be cancelled, and must not outlast the server.
 async fn next(api: &Api, schedule: &Schedule, stop: &CancellationToken) -> anyhow::Result<Option<PathBuf>> {
-    files::private_directory(&schedule.directory)
-        .with_context(|| format!("make {}", schedule.directory.display()))?;
+    schedule.prepare()?;
     let now = api.clock.now();
     if !schedule.is_due(now)? {
         return Ok(None);
     }
+    // The store comes first on its disk. A snapshot is about as large as the last one.
+    let is_beside_store = schedule.is_default && schedule.is_in_data_dir;
+    let headroom = api.replica.disk_status().headroom.filter(|_| is_beside_store);
+    ensure!(
+        headroom.is_none_or(|bytes| bytes > api.replica.snapshot_size()),
+        "the disk is nearly full: free space, or give a --snapshot-dir on another one"
+    );
     let Some(content) = stop.run_until_cancelled(content(&api.replica, &api.shared)).await else {
         return Ok(None);
     };
-    schedule.take(content.map_err(anyhow::Error::msg)?, now).await.map(Some)
+    let mut content = content.map_err(anyhow::Error::msg)?;
+    schedule.take(move |to| Ok(std::io::copy(&mut content, to).map(drop)?), now).await.map(Some)
 }

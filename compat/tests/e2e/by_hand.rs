@@ -145,3 +145,53 @@ async fn a_server_is_a_node_too_and_its_snapshot_takes_the_agents_to_another_mac
     })?;
     machines.cluster.passed()
 }
+
+/// The command that restores the newest snapshot of `s1` whose name goes on with `kind`.
+pub(super) fn restore_command(machines: &Machines, kind: &str) -> Result<String> {
+    let names = machines.run(1, "ls DIR/s1/snapshots")?;
+    let newest =
+        names.lines().rfind(|name| name.starts_with(&format!("s1-{kind}")) && !name.contains(".tmp"));
+    Ok(format!(
+        "litek8s server snapshot restore DIR/s1/snapshots/{} --data-dir DIR/s1 \
+         --passphrase-file DIR/s1/secrets-encryption/snapshot-passphrase",
+        newest.context("no such snapshot")?
+    ))
+}
+
+#[tokio::test]
+async fn a_server_is_restored_and_reset_in_place_as_its_errors_advise() -> Result<()> {
+    let machines = &Machines::new("byhandreset", 2).await?;
+    let refusal =
+        |line: &str| machines.run(1, line).err().map(|error| format!("{error:#}")).context("it ran");
+    let node = "--node-dir DIR/s1/agent --runtime none";
+    let server = machines.server(1, &format!("{node} --snapshot-interval 2s"))?;
+    machines.kubectl(1, "create secret generic before")?;
+    prints(" Ready", 1, || machines.kubectl(1, "get nodes"))?;
+    eventually("a scheduled snapshot", || restore_command(machines, ""))?;
+    server.terminate()?;
+    let rows = machines.path("s1/agent/rows");
+    std::fs::write(&rows, "precious")?;
+
+    std::fs::write(machines.path("s1/server-version"), "0.2.0\n")?;
+    let server = machines.server(1, node)?;
+    machines.kubectl(1, "create secret generic after")?;
+    server.terminate()?;
+    std::fs::write(machines.path("s1/secrets-encryption/keys.json"), "damaged")?;
+    let restore = restore_command(machines, "before-upgrade")?;
+    ensure!(refusal(&restore)?.contains("--replace"));
+    machines.run(1, &format!("{restore} --replace"))?;
+    let server = machines.server(1, node)?;
+    ensure!(machines.kubectl(1, "get secrets -o name")?.trim() == "secret/before");
+    server.terminate()?;
+
+    let _other = machines.server(2, "--cluster-init")?;
+    let join = "--server https://192.0.2.2:6443 --token-file DIR/s2/server-token";
+    let refused = refusal(&format!("timeout 60 litek8s apiserver --data-dir DIR/s1 {join}"))?;
+    let advised = refused.split('`').find(|part| part.starts_with("litek8s server reset"));
+    machines.run(1, &format!("{} --yes", advised.with_context(|| refused.clone())?))?;
+    let _joined = machines.server(1, &format!("{node} {join}"))?;
+    prints(" Ready", 1, || machines.kubectl(2, "get node s1"))?;
+    ensure!(std::fs::read_to_string(rows)? == "precious");
+    ensure!(machines.path("s1/replaced").read_dir()?.count() == 2);
+    machines.cluster.passed()
+}

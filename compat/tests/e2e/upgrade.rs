@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use anyhow::{Context, Result, anyhow, ensure};
 use litek8s_compat::{Background, eventually};
 
-use super::by_hand::{FIRST, Machines, prints};
+use super::by_hand::{FIRST, Machines, prints, restore_command};
 
 const SERVERS: [u8; 3] = [1, 2, 3];
 /// The machine of the clients and their load balancer.
@@ -161,5 +161,23 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
     let now = machines.kubectl(1, READINESS)?;
     ensure!(now == readiness, "the nodes were {readiness}, and are {now}");
     eventually("the new features", || machines.run(1, &format!("litek8s token rotate {ADMIN}")))?;
+    machines.cluster.passed()
+}
+
+#[tokio::test]
+async fn a_server_steps_back_by_the_snapshot_of_its_upgrade() -> Result<()> {
+    let (release, machines) = (release()?, &Machines::new("stepback", 1).await?);
+    let run = |program: &str, secret: &str| {
+        let _server = server(machines, program, 1)?;
+        let _agent = agent(machines, &format!("{program} agent --runtime none"), 1)?;
+        machines.kubectl(1, &format!("create secret generic {secret}"))?;
+        machines.kubectl(1, "get secrets -o jsonpath={.items[*].metadata.name}")
+    };
+    run(&release, "a")?;
+    ensure!(run("litek8s", "b")? == "a b");
+    machines.run(1, &format!("{} --replace", restore_command(machines, "before-upgrade")?))?;
+    ensure!(run(&release, "c")? == "a c");
+    ensure!(run("litek8s", "d")? == "a c d");
+    ensure!(machines.path("s1/snapshots").read_dir()?.count() == 2, "each upgrade has its snapshot");
     machines.cluster.passed()
 }

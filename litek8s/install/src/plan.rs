@@ -234,7 +234,7 @@ fn check_directories(earlier: &Service, service: &Service) -> anyhow::Result<()>
         if let Some(earlier) = earlier.as_ref().filter(|earlier| wanted.as_ref() != Some(earlier)) {
             bail!(
                 "the {whose}'s directory is {}, and an upgrade cannot change that: run `litek8s uninstall`, which keeps \
-                 it, move it, and install again",
+                 it, move it, leave a symbolic link in its place, by which volumes are found, and install again",
                 earlier.display()
             );
         }

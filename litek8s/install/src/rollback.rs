@@ -43,6 +43,11 @@ impl Rollback {
         if is_local && binary::copy(machine, &program, PREVIOUS)? {
             println!("kept the earlier binary as {PREVIOUS}");
         }
+        // A server without this file takes a snapshot at its start, also between builds of the same version.
+        plan.service
+            .data_dir
+            .iter()
+            .try_for_each(|directory| machine.remove(directory.join("server-version")))?;
         let commands = match (text.starts_with(unit::HEADER), is_local) {
             (true, true) => format!("{PREVIOUS} install"),
             (true, false) => "dpkg -i EARLIER-PACKAGE".to_owned(),
@@ -57,7 +62,8 @@ impl Rollback {
         };
         Ok(Self::Advice(format!(
             "The upgrade was not undone, because this version may have changed the stored data. To go back, run this; \
-             if the earlier version then refuses the data, restore your backup:\n  {commands}"
+             if the earlier version then refuses the data, a server has a snapshot *-before-upgrade-*, for this version's \
+             `litek8s server snapshot restore --replace`:\n  {commands}"
         )))
     }
 }

@@ -102,7 +102,10 @@ impl Uninstall {
                      without a majority, `litek8s server recover`"
                 );
             } else if service.role == Role::Agent {
-                println!("if the cluster goes on without this node, run `kubectl delete node NAME`");
+                println!(
+                    "if the cluster goes on without this node, run `kubectl delete node NAME`. Pods with a volume here \
+                     then wait: `litek8s volume move` needs this agent installed"
+                );
             }
         }
         Ok(())

@@ -115,11 +115,6 @@ impl Translation<'_> {
                 Ok(Some(token)) => self.emit(&setting.becomes("agent-token", token.reveal_secret())),
                 Ok(None) | Err(_) => self.emit(setting),
             },
-            "etcd-snapshot-retention" | "etcd-snapshot-dir"
-                if self.is_server() && self.last("snapshot-passphrase-file").is_none() =>
-            {
-                self.apply(setting, Rule::Refused("snapshots are encrypted: add `snapshot-passphrase-file`"));
-            }
             _ if is_kubelet_file(setting) => self.kubelet_file(setting, &text),
             name => match (rules::of_component(name), rules::find(rules::K3S, setting)) {
                 (Some(table), _) => self.component(setting, table, &text),
@@ -146,10 +141,6 @@ impl Translation<'_> {
                 Effect::Obsolete,
                 "it names the CA of k3s: keep only the part after its last colon, or use the new cluster's token",
             )
-        } else if rules::matches("cluster-init=true", setting)
-            && self.last("snapshot-passphrase-file").is_none()
-        {
-            (Effect::Differs, "k3s takes snapshots by default; here they need `snapshot-passphrase-file`")
         } else {
             return;
         };

@@ -30,9 +30,10 @@ pub(super) const K3S: Table = &[
     ("debug=true", Sets("log", "info,litek8s=debug")),
     ("disable-kube-proxy=true", Sets("service-proxy", "false")),
     ("etcd-snapshot-retention", Renamed("snapshot-keep")),
+    ("etcd-disable-snapshots=true", Sets("disable-snapshots", "true")),
     ("etcd-snapshot-dir", Renamed("snapshot-dir")),
     ("secrets-encryption=true tls-san-security=true disable-agent disable-cloud-controller disable-helm-controller=true \
-      etcd-disable-snapshots=true service-node-port-range=30000-32767 snapshotter=overlayfs", Holds),
+      etcd-disable-snapshots=false service-node-port-range=30000-32767 snapshotter=overlayfs", Holds),
     ("debug=false disable-kube-proxy=false docker=false rootless=false selinux=false etcd-s3=false with-node-id=false \
       cluster-reset=false disable-apiserver=false disable-controller-manager=false disable-etcd=false no-flannel=false \
       embedded-registry=false nonroot-devices=false protect-kernel-defaults=false", Holds),
@@ -48,9 +49,9 @@ pub(super) const K3S: Table = &[
     ("datastore-*", Refused("servers have a store of their own: use `cluster-init` on the first, and `server` on the others")),
     ("disable-apiserver disable-controller-manager disable-etcd", Refused("every server has all roles; `litek8s witness` is only a vote")),
     ("cluster-reset*", Refused("use `litek8s server recover`, or `litek8s server snapshot restore`")),
-    ("etcd-snapshot-schedule-cron", Refused("use `snapshot-interval` and `snapshot-passphrase-file`")),
+    ("etcd-snapshot-schedule-cron", Refused("use `snapshot-interval`")),
     ("etcd-s3*", Refused("snapshots are not uploaded: copy the files of `snapshot-dir` with a program such as rclone")),
-    ("etcd-snapshot-* etcd-disable-snapshots", Ignored("snapshots are taken if `snapshot-passphrase-file` is set")),
+    ("etcd-snapshot-* etcd-disable-snapshots", Ignored("snapshots follow `snapshot-interval`, `snapshot-keep` and `snapshot-dir`")),
     ("etcd-expose-metrics supervisor-metrics", Ignored("the API's /metrics has all series of a server")),
     ("etcd-arg", Ignored("there is no etcd; `raft-heartbeat-ms` suits slow disks")),
     ("disable-helm-controller helm-*", Ignored("there is no Helm controller: use `helm install`")),

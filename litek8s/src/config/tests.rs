@@ -101,6 +101,7 @@ fn the_spellings_of_k3s_become_our_flags() {
             "--token=secret --data-dir=/d --cluster-init",
         ),
         ("--disable traefik,local-storage --secrets-encryption --docker=false", "--disable-local-storage"),
+        ("--etcd-disable-snapshots", "--disable-snapshots"),
         ("--node-name a --node-name b", "--node-name=b"),
         (
             "--kube-apiserver-arg oidc-issuer-url=https://id.example --kube-apiserver-arg=oidc-client-id=k",
@@ -205,7 +206,6 @@ fn what_counts_on_k3s_is_named() {
     for (flag, effect, words) in [
         ("--kube-apiserver-arg=audit-policy-file=/etc/rancher/k3s/audit.yaml", Effect::Obsolete, "uninstall"),
         ("--token=K10abc::server:secret", Effect::Obsolete, "CA of k3s"),
-        ("--cluster-init", Effect::Differs, "snapshots"),
         ("--node-label=svccontroller.k3s.cattle.io/enablelb=true", Effect::Ignored, "all nodes open"),
         ("--K3S_DATASTORE_ENDPOINT", Effect::Refused, "--cluster-init"),
     ] {

@@ -67,6 +67,17 @@ fn a_silent_or_deleted_node_loses_the_volume_six_minutes_after_its_pod() {
 }
 
 #[test]
+fn without_the_timeout_a_silent_node_keeps_the_volume_until_it_is_out_of_service() {
+    let mut world = contended();
+    world.controller.disable_force_detach(true);
+    world.put("nodes", "b", json!({"status": {"conditions": []}}));
+    world.put("pods", "b", Value::Null);
+    world.assert_settles_on(3600, "b");
+    world.put("nodes", "b", json!({"spec": {"taints": [{"key": OUT_OF_SERVICE}]}}));
+    world.assert_settles_on(0, "a");
+}
+
+#[test]
 fn a_cut_off_node_loses_the_volume_only_when_it_is_out_of_service() {
     let mut world = contended();
     world.set_condition("b", json!({"type": "litek8s.dev/Reachable", "status": "False", "reason": "CutOff"}));

@@ -27,6 +27,8 @@ use crate::backup::sealed;
 
 const DIRECTORY: &str = "secrets-encryption";
 const FILE: &str = "keys.json";
+/// The folder of a data directory with the stores that a reset or restore has replaced.
+pub(crate) const REPLACED: &str = "replaced";
 /// The name of the marker among the replica's files.
 pub(super) const MARKER: &str = "encryption";
 
@@ -95,6 +97,15 @@ struct KeyFile {
     keys: Vec<Key>,
 }
 
+/// Appends `suffix` to the name of a key file that cannot be parsed, so that a new store gets a new one.
+pub(crate) fn set_damaged_keys_aside(data_dir: &Path, suffix: &str) -> io::Result<()> {
+    let path = data_dir.join(DIRECTORY).join(FILE);
+    if std::fs::read(&path).is_ok_and(|bytes| serde_json::from_slice::<KeyFile>(&bytes).is_err()) {
+        std::fs::rename(&path, path.with_file_name(format!("{FILE}.{suffix}")))?;
+    }
+    Ok(())
+}
+
 /// What the replica's files may hold.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Marker {
@@ -117,9 +128,9 @@ impl Keyring {
     pub(super) fn open(disk: &dyn Disk, data_dir: &Path) -> anyhow::Result<Self> {
         let (path, store) = (data_dir.join(DIRECTORY).join(FILE), data_dir.join("raft"));
         let next_step = format!(
-            "Put the file back. If it is lost, move {} away and join the other servers again with --server and \
-             --token-file; without others, restore a backup into a new directory",
-            store.display()
+            "Put the file back. If it is lost, join the other servers again after `litek8s server reset --data-dir {}`; \
+             without others, go back to a snapshot with `litek8s server snapshot restore --replace`",
+            data_dir.display()
         );
         let text = files::read_if_exists(&path).with_context(|| format!("read {}", path.display()))?;
         // The parser's message may quote the file.
@@ -207,10 +218,12 @@ impl Keyring {
         Ok(next)
     }
 
-    /// The paths of `raft.damaged` and `raft.superseded`, if they exist.
+    /// The paths of `raft.damaged`, `raft.superseded` and `replaced`, if they exist.
     pub(super) fn set_aside(&self) -> Vec<String> {
         let entries = std::fs::read_dir(&self.data_dir).into_iter().flatten().flatten();
-        let aside = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("raft."));
+        let aside = entries.filter(|entry| {
+            entry.file_name() == REPLACED || entry.file_name().to_string_lossy().starts_with("raft.")
+        });
         aside.map(|entry| entry.path().display().to_string()).collect()
     }
 

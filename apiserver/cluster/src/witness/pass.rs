@@ -103,7 +103,8 @@ impl Pass {
         let kept = match (found, joining) {
             (Some(kept), _) if kept.name != name => {
                 bail!(
-                    "{} is of the witness {}, not of {name}: leave --node-name out, or empty it and join again",
+                    "{0} is of the witness {1}, not of {name}: leave --node-name out, or join again after \
+                     `litek8s server reset --data-dir {0}`",
                     directory.display(),
                     kept.name
                 )

@@ -79,7 +79,7 @@ pub(super) async fn give_way(replica: Weak<Inner>, written: Option<SystemTime>) 
             return supersede(&inner).await;
         }
         tracing::error!(
-            "`litek8s server recover` made a second cluster from this one, and both are running: stop the servers of one of them and empty their data directories"
+            "`litek8s server recover` made a second cluster from this one, and both are running: stop the servers of one of them and let them join the other after `litek8s server reset`. Its writes since the recovery are then lost"
         );
         inner.network.superseded.send_replace(None);
         drop(inner);

@@ -45,10 +45,16 @@ pub(crate) fn notes(meta: &SnapshotMeta) -> io::Result<Vec<u8>> {
         ..State::empty(Limits::default(), true)
     };
     let mut bytes = Vec::new();
-    encode(&mut bytes, &state)?;
-    let checksum = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&checksum.to_le_bytes());
+    write(&mut bytes, &state)?;
     Ok(bytes)
+}
+
+/// Writes a whole snapshot, with its checksum.
+pub(crate) fn write(to: &mut dyn Write, state: &State) -> io::Result<()> {
+    let mut summed = crc32c::Crc32cWriter::new(&mut *to);
+    encode(&mut summed, state)?;
+    let checksum = summed.crc32c();
+    to.write_all(&checksum.to_le_bytes())
 }
 
 pub(super) fn encode(file: &mut dyn Write, state: &State) -> io::Result<()> {

@@ -113,7 +113,10 @@ pub(super) fn delete(
     }
     let foreign = used().filter(|directory| !directories.is_owned(directory));
     kept.extend(foreign.map(|directory| {
-        format!("{}: it may hold other files too; delete it yourself", directory.display())
+        format!(
+            "{}: it may hold volumes and other files too; look into it before you delete it",
+            directory.display()
+        )
     }));
     Ok(kept)
 }
