@@ -39,6 +39,10 @@ use remote::Remote;
 
 /// Requests up to this size in bytes use the link. Longer ones would delay heartbeats.
 const MAX_SHORT_CALL: usize = 64 << 10;
+/// The same on a slow path, where the handshakes and slow start of a second connection cost more than they save.
+const MAX_SHORT_CALL_IF_SLOW: usize = 256 << 10;
+/// The timeout of a round trip from which a path is slow.
+const SLOW_PATH: Duration = Duration::from_millis(300);
 /// How many streams this member forwards or passes to its own ports at a time.
 const MAX_TUNNELS: usize = 1024;
 /// How long a member may take to list its links, on a fast path.
@@ -152,7 +156,9 @@ impl Peers {
     /// Sends a request to a member and waits for the answer. If the caller stops waiting, the call still completes.
     pub(crate) async fn call(self: &Arc<Self>, to: &Peer, request: Bytes) -> io::Result<Bytes> {
         let remote = self.remote_at(to);
-        if request.len() <= MAX_SHORT_CALL {
+        let is_slow = *lock(&remote.round_trip_timeout) >= SLOW_PATH;
+        let limit = if is_slow { MAX_SHORT_CALL_IF_SLOW } else { MAX_SHORT_CALL };
+        if request.len() <= limit {
             let answer = remote.connected().await?.link.call(request);
             return answer.await;
         }

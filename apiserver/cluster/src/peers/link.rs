@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -124,9 +125,11 @@ async fn run(
                 return io::Result::<()>::Err(io::Error::other("too many calls at a time"));
             };
             while calls.try_join_next().is_some() {}
-            let (answer, answered) = (handler(message), answered.clone());
+            let (mut answer, answered) = (handler(message), answered.clone());
+            // Calls begin in their order, which tasks would not keep. An append that overtakes another has to be repeated.
+            let ready = (&mut answer).now_or_never();
             calls.spawn(async move {
-                let answer = answer.await;
+                let answer = if let Some(ready) = ready { ready } else { answer.await };
                 if let Ok(slot) = answered.reserve().await {
                     drop(permit);
                     slot.send((id, answer));
