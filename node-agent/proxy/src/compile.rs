@@ -13,12 +13,12 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
+use litek8s_crds::client_address;
 use litek8s_crds::source_ranges::source_ranges;
-use litek8s_crds::{client_address, names};
 use litek8s_nft::Family;
 
 use crate::frontend::{Action, Address, Affinity, Claim, Compiled, Frontend, HealthCheck, Kind, Pool};
-use crate::inputs::{HostPorts, Protocol, ServiceKey};
+use crate::inputs::{HostPorts, Protocol, ServiceKey, has_vips};
 use crate::ranking::{Observations, Suspects};
 use crate::topology::Topology;
 use endpoints::Endpoints;
@@ -117,7 +117,7 @@ fn revision(service: &Service, slices: &[&EndpointSlice]) -> u32 {
 enum VipTranslation {
     /// The node that has the VIP answers, as it does without a proxy.
     None,
-    /// They go to this node's pod with `hostNetwork`.
+    /// They go to this node's pod with `hostNetwork`, unless that listens at the VIP itself.
     ToOwnPod,
     /// The same as at every other external address.
     ByPolicy,
@@ -163,7 +163,8 @@ impl<'a> Compiler<'a> {
             } else if at_vips == VipTranslation::None && !address.is_of_node() {
                 (None, None)
             } else if at_vips == VipTranslation::ToOwnPod && !address.is_of_node() {
-                (Some(&local), None)
+                let vip = SocketAddr::new(address.ip, address.port);
+                ((!self.node.host_ports.vip_listeners.contains(&vip)).then_some(&local), None)
             } else {
                 (Some(&cluster), (self.spec.external_traffic_policy.as_deref() == LOCAL).then_some(&local))
             };
@@ -190,7 +191,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn vip_translation(&self, endpoints: &Endpoints<'_>, internal: Address) -> VipTranslation {
-        if !self.has_vips() || !endpoints.are_nodes_at(internal.port) {
+        if !has_vips(self.service) || !endpoints.are_nodes_at(internal.port) {
             VipTranslation::ByPolicy
         } else if !endpoints.are_pods() {
             // Nobody takes a dead node out of these endpoints, and its share of the connections would be lost.
@@ -257,17 +258,6 @@ impl<'a> Compiler<'a> {
         let granted = status.and_then(|status| status.ingress.as_ref()?.first()?.ports.as_ref());
         let protocol = port.protocol.as_deref().unwrap_or("TCP");
         granted.is_some_and(|all| !all.iter().any(|one| one.port == port.port && one.protocol == protocol))
-    }
-
-    /// Whether the Service's external addresses are VIPs, which are assigned to the interface of a node.
-    fn has_vips(&self) -> bool {
-        let label = self.service.metadata.labels.as_ref().and_then(|labels| labels.get(names::LABEL_INGRESS));
-        let conditions = self.service.status.as_ref().and_then(|status| status.conditions.as_ref());
-        label.is_some_and(|value| value == names::ENABLED)
-            || conditions
-                .into_iter()
-                .flatten()
-                .any(|condition| condition.type_ == names::CONDITION_VIPS_READY)
     }
 
     /// `loadBalancerSourceRanges`. A list without a range of this family admits nobody.

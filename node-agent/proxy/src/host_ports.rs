@@ -11,7 +11,7 @@ mod sockets;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ use litek8s_client::{Change, Client, Object, Selector, Subscription};
 use litek8s_crds::{Port, PortReports, PortState};
 use tokio::sync::{oneshot, watch};
 
-use crate::inputs::{HostPorts, PortOwners};
+use crate::inputs::{HostPorts, PortOwners, has_vips};
 use decide::{Claim, Decision, MachinePorts};
 
 /// How often the machine's sockets are read while a Service asks for a port. The kernel has no event for a new one.
@@ -62,8 +62,12 @@ impl Allocator {
     async fn run(mut self, saved: oneshot::Receiver<SavedClaims>) {
         let client = &self.client.clone();
         let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
-        let mut pods = Selection::new(client.watch::<Pod>(own_pods), decide::has_host_ports);
-        let mut services = Selection::new(client.watch::<Service>(Selector::all()), decide::asks_for_ports);
+        let mut pods = Selection::new(client.watch::<Pod>(own_pods), |pod| {
+            decide::has_host_ports(pod) || decide::has_host_network(pod)
+        });
+        let mut services = Selection::new(client.watch::<Service>(Selector::all()), |service| {
+            decide::asks_for_ports(service) || has_vips(service)
+        });
         let (earlier, (), ()) = tokio::select! {
             listed = futures::future::join3(earlier_report(client), services.changed(), pods.changed()) => listed,
             never = self.run_from(saved) => match never {},
@@ -71,8 +75,12 @@ impl Allocator {
         loop {
             let claims = decide::claims(services.objects.values().map(AsRef::as_ref), self.load_balancers);
             let with_ports: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
-            self.update(&claims, earlier.as_ref(), |machine| decide::decide(&claims, &with_ports, machine));
-            let poll = !claims.is_empty();
+            let has_host_pods = with_ports.iter().copied().any(decide::has_host_network);
+            let vip_ports = decide::vip_ports(services.objects.values().filter(|_| has_host_pods));
+            self.update(&claims, &vip_ports, earlier.as_ref(), |machine| {
+                decide::decide(&claims, &with_ports, machine)
+            });
+            let poll = !claims.is_empty() || !vip_ports.is_empty();
             tokio::select! {
                 () = services.changed() => {}
                 () = pods.changed() => {}
@@ -85,11 +93,12 @@ impl Allocator {
     async fn run_from(&mut self, saved: oneshot::Receiver<SavedClaims>) -> Infallible {
         if let Ok(SavedClaims { services, owners: PortOwners { reports, pods } }) = saved.await {
             let claims = decide::claims(services.iter().map(AsRef::as_ref), self.load_balancers);
+            let vip_ports = decide::vip_ports(services.iter());
             loop {
-                self.update(&claims, Some(&reports), |machine| {
+                self.update(&claims, &vip_ports, Some(&reports), |machine| {
                     decide::assign(&claims, pods.clone(), machine)
                 });
-                if claims.is_empty() {
+                if claims.is_empty() && vip_ports.is_empty() {
                     break;
                 }
                 tokio::time::sleep(INTERVAL).await;
@@ -102,6 +111,7 @@ impl Allocator {
     fn update(
         &mut self,
         claims: &BTreeMap<Port, Claim<'_>>,
+        vip_ports: &BTreeSet<Port>,
         earlier: Option<&PortReports>,
         decide: impl FnOnce(&MachinePorts) -> Decision,
     ) {
@@ -110,9 +120,13 @@ impl Allocator {
             Some(reports) => MachinePorts::resume(reports, claims, now),
             None => MachinePorts::new([], now),
         });
-        let sockets = if claims.is_empty() { Ok(Vec::new()) } else { sockets::read() };
+        let sockets =
+            if claims.is_empty() && vip_ports.is_empty() { Ok(Vec::new()) } else { sockets::read() };
         match sockets {
-            Ok(sockets) => machine.observe(claims, &sockets, now),
+            Ok(sockets) => {
+                machine.observe(claims, &sockets, now);
+                machine.observe_vips(vip_ports, &sockets, now);
+            }
             Err(error) => {
                 tracing::warn!(%error, "failed to read the machine's sockets; Service ports stay as they are");
                 return;

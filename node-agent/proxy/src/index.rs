@@ -246,6 +246,7 @@ impl Index {
         let before = std::mem::replace(&mut self.node.host_ports, ports.clone());
         if before.refused_node_ports != ports.refused_node_ports
             || before.bound_addresses != ports.bound_addresses
+            || before.vip_listeners != ports.vip_listeners
         {
             self.touch_all();
         }

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use litek8s_crds::{Port, PortReports, PortState};
+use kube::ResourceExt;
+use litek8s_crds::{Port, PortReports, PortState, names};
 use litek8s_nft::protocol;
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +79,13 @@ impl fmt::Display for ServiceKey {
     }
 }
 
+/// Whether the external addresses of a Service are VIPs.
+pub(crate) fn has_vips(service: &Service) -> bool {
+    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    service.labels().get(names::LABEL_INGRESS).is_some_and(|value| value == names::ENABLED)
+        || conditions.any(|condition| condition.type_ == names::CONDITION_VIPS_READY)
+}
+
 /// Which ports of this node Services have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HostPorts {
@@ -86,6 +95,8 @@ pub(crate) struct HostPorts {
     pub(crate) refused_node_ports: BTreeSet<(Protocol, u16)>,
     /// The single addresses at which programs of the machine have a port that is translated at all others.
     pub(crate) bound_addresses: BTreeMap<(Protocol, u16), Vec<IpAddr>>,
+    /// The TCP sockets that listen at a single address, on a port of a Service with VIPs.
+    pub(crate) vip_listeners: BTreeSet<SocketAddr>,
     pub(crate) owners: PortOwners,
 }
 

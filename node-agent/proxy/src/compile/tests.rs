@@ -2,6 +2,7 @@
 
 mod failures;
 
+use litek8s_crds::names;
 use serde_json::{Value, json};
 
 use super::*;
@@ -119,13 +120,19 @@ fn a_vip_whose_endpoints_are_the_nodes_is_not_translated() {
 fn a_vip_leads_to_the_nodes_own_host_network_pod_or_else_to_another() {
     let mut vip = service("web", 1, &json!({"externalIPs": ["203.0.113.10"]}));
     vip["metadata"]["labels"] = json!({names::LABEL_INGRESS: names::ENABLED});
-    for (own, expected) in [("192.0.2.1 here", "192.0.2.1"), ("192.0.2.1 here down", "192.0.2.2")] {
+    for (own, listener, expected) in [
+        ("192.0.2.1 here", "192.0.2.1:80", "192.0.2.1"),
+        ("192.0.2.1 here", "203.0.113.10:80", ""),
+        ("192.0.2.1 here down", "192.0.2.1:80", "192.0.2.2"),
+    ] {
         let mut slice = slice("web-1", "web", &[own, "192.0.2.2 there"]);
         slice["ports"][0]["port"] = 80.into();
         for endpoint in slice["endpoints"].as_array_mut().unwrap() {
             endpoint["targetRef"] = json!({"kind": "Pod"});
         }
-        assert_eq!(at(&compiled([applied(&vip), applied(&slice)]), "203.0.113.10:80"), expected);
+        let ports = HostPorts { vip_listeners: [listener.parse().unwrap()].into(), ..HostPorts::default() };
+        let compiled = compiled([applied(&vip), applied(&slice), Event::HostPorts(Arc::new(ports))]);
+        assert_eq!(at(&compiled, "203.0.113.10:80"), expected);
     }
 }
 

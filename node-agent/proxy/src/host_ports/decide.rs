@@ -2,7 +2,7 @@
 //! LoadBalancer Service by namespace and name. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use litek8s_crds::{Port, PortProtocol, PortReport, PortReports, PortState, names};
 use litek8s_podspec::{HostPort, host_ports, is_terminal};
 
-use crate::inputs::{HostPorts, PortOwners, Protocol, ServiceKey};
+use crate::inputs::{HostPorts, PortOwners, Protocol, ServiceKey, has_vips};
 
 /// How long a port stays the machine's after its socket is gone, so that a program keeps it through a restart.
 pub(super) const GRACE: Duration = Duration::from_secs(10);
@@ -65,6 +65,8 @@ pub(super) struct MachinePorts {
     used: BTreeMap<Port, Instant>,
     /// The same for ports that the system uses at single addresses.
     bound: BTreeMap<(Port, IpAddr), Instant>,
+    /// The same for anybody's sockets at single addresses, on the ports of VIPs.
+    vip_listeners: BTreeMap<SocketAddr, Instant>,
     /// The addresses by which a Service's status lists this node.
     pub(super) node_addresses: Vec<IpAddr>,
     /// The claimed ports that were not the machine's at the last look.
@@ -76,6 +78,7 @@ impl MachinePorts {
         Self {
             used: used.into_iter().map(|port| (port, now)).collect(),
             bound: BTreeMap::new(),
+            vip_listeners: BTreeMap::new(),
             node_addresses: Vec::new(),
             served: BTreeSet::new(),
         }
@@ -109,6 +112,23 @@ impl MachinePorts {
         self.used.retain(|_, seen| now.duration_since(*seen) < GRACE);
         self.served = claims.keys().copied().filter(|port| !self.used.contains_key(port)).collect();
     }
+
+    pub(super) fn observe_vips(&mut self, ports: &BTreeSet<Port>, sockets: &[Socket], now: Instant) {
+        let bound = sockets.iter().filter(|it| ports.contains(&it.port) && !it.address.is_unspecified());
+        self.vip_listeners.extend(bound.map(|it| (SocketAddr::new(it.address, it.port.number), now)));
+        self.vip_listeners.retain(|_, seen| now.duration_since(*seen) < GRACE);
+    }
+}
+
+/// The TCP ports of the Services with VIPs.
+pub(super) fn vip_ports<'a>(services: impl Iterator<Item = &'a Arc<Service>>) -> BTreeSet<Port> {
+    let specs = services.filter(|service| has_vips(service)).filter_map(|service| service.spec.as_ref());
+    let ports = specs.flat_map(|spec| spec.ports.iter().flatten()).filter_map(Port::load_balancer);
+    ports.filter(|port| port.protocol == PortProtocol::Tcp).collect()
+}
+
+pub(super) fn has_host_network(pod: &Pod) -> bool {
+    !is_terminal(pod) && pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true))
 }
 
 pub(super) fn has_host_ports(pod: &Pod) -> bool {
@@ -172,6 +192,7 @@ pub(super) fn assign(
     machine: &MachinePorts,
 ) -> Decision {
     let (mut ports, mut reports, mut surplus) = (HostPorts::default(), PortReports::default(), 0);
+    ports.vip_listeners.extend(machine.vip_listeners.keys());
     for (&port, claim) in claims {
         let bound: Vec<IpAddr> =
             machine.bound.keys().filter(|(used, _)| *used == port).map(|(_, address)| *address).collect();
