@@ -1,5 +1,6 @@
 //! Longer silences, stricter hosts, and other reasons for a move.
 
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
@@ -66,6 +67,42 @@ async fn connections_outlive_the_loss_of_their_address_and_those_of_a_dead_node_
 
     app.fail_over(&NODES[1], &NODES[2]).await?;
     app.await_resets()?;
+    app.cluster.passed()
+}
+
+#[tokio::test]
+async fn connections_outlive_half_a_minute_without_their_former_holder() -> Result<()> {
+    let mut app = Application::start("viplate").await?;
+    app.move_to(&NODES[2])?;
+    app.connect()?;
+    let end = tokio::time::Instant::now() + Duration::from_secs(35);
+    app.fail_over(&NODES[2], &NODES[1]).await?;
+    tokio::time::sleep_until(end - Duration::from_secs(2)).await;
+    app.send()?;
+    tokio::time::sleep_until(end).await;
+    app.set_silent(&NODES[2..], false).await?;
+    app.receive()?;
+    app.cluster.passed()
+}
+
+#[tokio::test]
+async fn a_pod_with_host_network_may_bind_the_vip_itself() -> Result<()> {
+    let mut app = Application::start("vipbind").await?;
+    use_host_network(&mut app)?;
+    app.move_to(&NODES[0])?;
+    // That frees the node's port.
+    app.listen_in(&NODES[1])?;
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "ingress"},
+        "spec": {"nodeName": "node-1", "hostNetwork": true, "containers": [{"name": "main", "image": "none", "imagePullPolicy": "Never"}]}});
+    app.cluster.kubectl.apply(&pod.to_string())?;
+    let (node, outside) =
+        (app.cluster.lab.namespace(&NODES[0])?, app.cluster.lab.namespace(&Member::Outside)?);
+    for vip in VIPS {
+        let address = SocketAddr::new(vip.parse()?, 7);
+        let _listener = eventually("the address", || Ok(node.run(|| TcpListener::bind(address))??))?;
+        let connect = || TcpStream::connect_timeout(&address, Duration::from_secs(5));
+        eventually("a connection", || Ok(outside.run(connect)??))?;
+    }
     app.cluster.passed()
 }
 

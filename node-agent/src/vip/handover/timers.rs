@@ -14,8 +14,9 @@ use super::report::REPORT_INTERVAL;
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// After how long without a VipAddress a VIP counts as deleted. A move deletes one before it creates the next.
 pub(super) const UNPLACED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a new holder waits for a silent former one. After a real death, clients wait as long for their reset.
-pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(15);
+/// How long a new holder waits for a silent former one. A reset cannot be undone, so this is the grace period of a Node.
+/// After a real death, clients wait as long for theirs.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(40);
 /// The time in which every live former holder is heard.
 pub(super) const REPORT_TIMEOUT: Duration = REPORT_INTERVAL.saturating_add(Duration::from_secs(1));
 /// An agent that meets a deadline this much later did not run, and has not read the reports.
