@@ -41,7 +41,7 @@ fn the_errors_of_the_client_library_are_sentences() -> Result<()> {
 
 #[tokio::test]
 async fn mistakes_are_refused_corrections_take_effect_and_tokens_end() -> Result<()> {
-    let machines = Machines::new("mistakes", 4).await?;
+    let machines = Machines::new("misjoins", 4).await?;
     let [_first, second, third] = wrong_flags(&machines)?;
     let _third = tokens(&machines, third)?;
     wrong_machines(&machines, second)?;
