@@ -345,7 +345,12 @@ impl Navigator {
                 if pair.path.has_answered() {
                     pair.puncher.answered();
                 }
-                let effects = pair.puncher.poll(now, &facts);
+                let mut effects = pair.puncher.poll(now, &facts);
+                // During an attempt, only the peer's own packets give it an endpoint.
+                let found = self.members.get(&name).and_then(|member| device.peers.get(&member.node.key));
+                if pair.hushed && found.is_some_and(|found| found.endpoint.is_some()) {
+                    effects.extend(pair.puncher.received(now, &facts));
+                }
                 self.punch(now, &name, effects, &mut tasks);
             }
             let (Some(pair), Some(member)) = (self.pairs.get_mut(&name), self.members.get(&name)) else {

@@ -25,6 +25,8 @@ const PROVING: u64 = 20_000;
 const MAX_EXTENSION: u64 = 18_000;
 /// How long an end has to be silent before it opens its NAT.
 const QUIET: u64 = 300;
+/// Within this time the other end joins an attempt, if both have the API.
+const JOIN_TIME: u64 = 1000;
 /// The pauses before attempts. The first ones are short but not zero, because a path may come up without hole punching;
 /// later ones grow, because no attempt may ever succeed.
 const PAUSES: [u64; 8] = [2000, 2000, 10_000, 60_000, 120_000, 240_000, 480_000, 900_000];
@@ -171,6 +173,14 @@ impl Puncher {
         self.answered = matches!(self.step, Step::Trying(_));
     }
 
+    /// Processes a packet from the peer that has arrived although this end is silent. The hole is open then, and waiting
+    /// for an end that has not heard of the attempt would only keep ending the session.
+    pub(super) fn received(&mut self, now: u64, facts: &PunchFacts) -> Vec<PunchEffect> {
+        let has_joined = facts.theirs.as_ref().is_some_and(|theirs| theirs.epoch == self.epoch);
+        let is_overdue = matches!(self.step, Step::Ready(since) if now >= since + JOIN_TIME);
+        if is_overdue && !has_joined { self.give_up(now) } else { Vec::new() }
+    }
+
     pub(super) fn set_rtt(&mut self, rtt: u64) {
         self.rtt = rtt;
     }
@@ -302,6 +312,18 @@ fn worthwhile(own: NatClass, other: NatClass) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_packet_from_the_peer_ends_an_attempt_that_it_has_not_joined() {
+        let ends = |now, theirs| {
+            let facts =
+                PunchFacts { leads: true, own: NatClass::Easy, other: NatClass::Easy, direct: false, theirs };
+            let mut puncher = Puncher { step: Step::Ready(0), ..Puncher::new(0, 1, false) };
+            puncher.received(now, &facts).contains(&PunchEffect::Hush(false))
+        };
+        assert!(ends(JOIN_TIME, None) && !ends(JOIN_TIME - 1, None));
+        assert!(!ends(JOIN_TIME, Some(Punch { epoch: 1, step: PunchStep::Ready, at: None })));
+    }
 
     #[test]
     fn an_attempt_whose_probes_are_answered_gets_more_time() {
