@@ -125,7 +125,7 @@ impl Peers {
     }
 
     /// The time limit for so many round trips to a member, and at least `floor`.
-    fn timeout(&self, member: u64, round_trips: u32, floor: Duration) -> Duration {
+    pub fn timeout(&self, member: u64, round_trips: u32, floor: Duration) -> Duration {
         let one = lock(&self.remotes).get(&member).map(|remote| *lock(&remote.round_trip_timeout));
         floor.max(one.unwrap_or_default() * round_trips)
     }

@@ -27,8 +27,10 @@ use crate::egress::agents::NodeStream;
 use crate::request::{RELAY_PREFIX, RequestBody, RequestContext};
 use crate::response::{self, Body, Failure};
 
-/// How long a server may take to say whether a node is connected to it.
+/// How long a server may take to say whether a node is connected to it, on a fast path.
 const FIND: Duration = Duration::from_secs(5);
+/// The same on a slow one. A server behind NAT dials back, and two handshakes of TLS follow.
+const FIND_ROUND_TRIPS: u32 = 8;
 /// How long a server may take to begin a response: slightly longer than it waits for the agent.
 const PATIENCE: Duration = Duration::from_secs(35);
 /// The interval of HTTP/2 keep-alive pings, and the timeout for their answers.
@@ -137,7 +139,8 @@ async fn find<'a>(api: &'a Api, node: &str) -> Result<(&'a TlsConnector, Server)
     let asked = others.into_iter().map(async |server| {
         let uri = format!("https://{}{RELAY_PREFIX}{node}", server.address);
         let request = Request::get(uri).body(response::empty()).ok()?;
-        let answer = tokio::time::timeout(FIND, send(api, connector, &server, request)).await;
+        let answer =
+            tokio::time::timeout(find_timeout(api, &server), send(api, connector, &server, request)).await;
         answer.ok()?.ok().filter(|answer| answer.status() == StatusCode::OK).map(|_| server)
     });
     // The first to say yes is taken: waiting for a dead server would use up the timeout of a webhook.
@@ -150,6 +153,14 @@ async fn find<'a>(api: &'a Api, node: &str) -> Result<(&'a TlsConnector, Server)
     Err(Status::service_unavailable(format!(
         "node {node:?} is connected to none of the {count} servers: its agent is down or cannot reach them"
     )))
+}
+
+fn find_timeout(api: &Api, server: &Server) -> Duration {
+    let member = api.replica.members().into_iter().find(|member| member.name == server.name);
+    api.servers
+        .peers()
+        .zip(member)
+        .map_or(FIND, |(peers, member)| peers.timeout(member.id, FIND_ROUND_TRIPS, FIND))
 }
 
 /// Connects to the API of a server, through its Raft port if it is behind NAT.

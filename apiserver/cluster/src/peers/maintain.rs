@@ -23,7 +23,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause without a link or with a relayed one, and the longest with any other.
 const MAX_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// How long a relayed link may be silent. TCP's keepalive reaches only the relay's kernel.
+/// How long a relayed link may be silent on a fast path. TCP's keepalive reaches only the relay's kernel.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server that joins and cannot be dialled may take to dial a member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ impl Peers {
         if !remote.state.borrow().wants(Path::Direct) {
             return Ok(());
         }
-        ping_if_relayed(remote).await;
+        ping_if_relayed(remote, self.timeout(remote.id, 2, PING_TIMEOUT)).await;
         let (had_link, mut states) = (remote.current().is_some(), remote.state.subscribe());
         let lost = async { drop(states.wait_for(|state| state.current().is_none()).await) };
         let raced = tokio::select! {
@@ -184,9 +184,9 @@ impl Peers {
     }
 }
 
-async fn ping_if_relayed(remote: &Remote) {
+async fn ping_if_relayed(remote: &Remote, limit: Duration) {
     let Some(current) = remote.current().filter(|current| current.path.relay().is_some()) else { return };
-    if timeout(PING_TIMEOUT, current.link.call(message::encode(&Call::Paths))).await.is_err() {
+    if timeout(limit, current.link.call(message::encode(&Call::Paths))).await.is_err() {
         remote.remove(current.serial);
     }
 }
