@@ -14,6 +14,8 @@ use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, No
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// `NAME_MAX` of Linux.
 const MAX_FILE_NAME: usize = 255;
+/// How the fourth part of a [`restored_entry`] begins.
+const RESTORED: &str = "restored-";
 
 /// The name of the class that every cluster with nodes gets.
 pub const CLASS: &str = "local-path";
@@ -65,6 +67,19 @@ pub fn is_absolute(path: &str) -> bool {
 pub fn entry(folder: &str, volume: &str, namespace: &str, claim: &str) -> String {
     let name = format!("{volume}_{namespace}_{claim}");
     format!("{}/{}", folder.trim_end_matches('/'), &name[..name.floor_char_boundary(MAX_FILE_NAME)])
+}
+
+/// The entry of a copy from a backup, `FOLDER/VOLUME_NAMESPACE_CLAIM_restored-ID`. It lies beside the one that it replaces.
+pub fn restored_entry(folder: &str, volume: &str, namespace: &str, claim: &str, id: &str) -> String {
+    let (name, suffix) = (format!("{volume}_{namespace}_{claim}"), format!("_{RESTORED}{id}"));
+    let length = name.floor_char_boundary(MAX_FILE_NAME.saturating_sub(suffix.len()));
+    format!("{}/{}{suffix}", folder.trim_end_matches('/'), &name[..length])
+}
+
+/// Whether a path is a [`restored_entry`].
+pub fn is_restored(entry: &str) -> bool {
+    let name = entry.rsplit('/').next().unwrap_or_default();
+    name.split('_').nth(3).is_some_and(|part| part.starts_with(RESTORED))
 }
 
 /// The volume whose [`entry`] a path is.

@@ -120,6 +120,6 @@ pub fn newest<'a>(nodes: impl IntoIterator<Item = &'a Inventory>, volume: &str) 
 /// `NAMESPACE/NAME` of the claim for which an [entry](super::entry) was made.
 pub fn claim_of(entry: &str) -> Option<String> {
     provisioned_for(Path::new(entry))?;
-    let (_, claim) = entry.rsplit('/').next()?.split_once('_')?;
-    claim.split_once('_').map(|(namespace, name)| format!("{namespace}/{name}"))
+    let mut parts = entry.rsplit('/').next()?.split('_').skip(1);
+    Some(format!("{}/{}", parts.next()?, parts.next()?))
 }
