@@ -14,6 +14,7 @@ mod finding;
 mod schema;
 
 pub mod attachment;
+pub mod backup;
 pub mod extended;
 pub mod names;
 pub mod policy;

@@ -1,0 +1,154 @@
+//! The status of a BackupConfig. It is all the state that the controller has, so a new leader continues from it.
+
+use std::collections::BTreeMap;
+use std::ops::Not;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use serde::{Deserialize, Serialize};
+
+/// What is backed up, what is running, and what has failed.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BackupConfigStatus {
+    /// The `metadata.generation` that this describes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The `resourceVersion` of the Secret. When it changes, what has failed is retried at once.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub observed_secret_version: String,
+    /// [`READY`](super::READY), [`BACKED_UP`](super::BACKED_UP) and [`MAINTAINED`](super::MAINTAINED).
+    pub conditions: Vec<Condition>,
+    /// The repository that this describes; a folder as `NODE:PATH`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub location: String,
+    /// restic's ID of that repository, once it has been opened. From then on it is never initialized.
+    #[serde(rename = "repositoryID", skip_serializing_if = "String::is_empty")]
+    pub repository_id: String,
+    /// The node that opens and maintains the repository, and stores the server's snapshot in it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// The last [request](super::ANNOTATION_REQUEST) that has started a run.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub request: String,
+    /// When the last run began, scheduled or requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_run_time: Option<Time>,
+    /// When the last scheduled run began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_schedule_time: Option<Time>,
+    /// When the next one begins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_schedule_time: Option<Time>,
+    /// When the repository last passed `restic check`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_check_time: Option<Time>,
+    /// How many claims have a backup, such as `3/4`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub claims_backed_up: String,
+    /// Opening the repository, with which every run begins.
+    pub repository: Task,
+    /// By `NAMESPACE/NAME`: the local claims that are bound and have not opted out.
+    pub claims: BTreeMap<String, Task>,
+    /// The server's snapshot.
+    pub server: Task,
+    /// Checking the repository and removing expired backups, with which every run ends.
+    pub maintenance: Task,
+}
+
+impl BackupConfigStatus {
+    /// All tasks, in the order of a run.
+    pub fn tasks(&self) -> impl Iterator<Item = &Task> {
+        [&self.repository].into_iter().chain(self.claims.values()).chain([&self.server, &self.maintenance])
+    }
+}
+
+/// One part of a run.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Task {
+    /// A claim's PersistentVolume.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub volume: String,
+    /// Whether it waits for its turn.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub pending: bool,
+    /// What a node is doing for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Job>,
+    /// The newest complete backup of a claim or of the server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<Backup>,
+    /// Why the last attempt failed. A success removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+}
+
+impl Task {
+    /// Whether it is pending or running.
+    pub fn is_active(&self) -> bool {
+        self.pending || self.job.is_some()
+    }
+}
+
+/// A job of a node. Claims that are backed up together have the same one.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Job {
+    /// Its name on the node.
+    pub id: String,
+    /// The node.
+    pub node: String,
+    /// When the leader decided on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<Time>,
+    /// What it is doing.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub phase: String,
+    /// How far that phase is.
+    pub done_bytes: u64,
+    /// An estimate; 0 if there is none.
+    pub total_bytes: u64,
+}
+
+/// A complete backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Backup {
+    /// The ID of restic's snapshot.
+    pub snapshot: String,
+    /// It has everything that was written before this time.
+    pub time: Time,
+    /// The size of its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// How long the claim's pods were frozen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frozen_milliseconds: Option<u64>,
+}
+
+impl Backup {
+    /// One of which nothing else is known.
+    pub fn new(snapshot: String, time: Time) -> Self {
+        Self { snapshot, time, bytes: None, frozen_milliseconds: None }
+    }
+}
+
+/// A failed attempt.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Failure {
+    /// The cause, in CamelCase.
+    pub reason: String,
+    /// What happened, and what to do.
+    pub message: String,
+    /// How many attempts in a row have failed.
+    pub attempts: u32,
+    /// When the next attempt is made. Without it, that is as soon as the cause is gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_time: Option<Time>,
+}
