@@ -6,6 +6,7 @@
 mod affinity;
 pub mod failover;
 pub mod local_path;
+pub mod peer;
 mod pod;
 mod ports;
 mod qos;

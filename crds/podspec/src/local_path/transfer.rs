@@ -2,20 +2,30 @@
 //!
 //! | step | one write of the PersistentVolume | then |
 //! | --- | --- | --- |
-//! | begin | sets [`TARGET`] and [`STARTED`] | no new pod gets the volume; the command copies it |
+//! | prepare | sets [`AHEAD`], and removes any [`TARGET`] | pods run on the source; the target copies the volume |
+//! | begin | replaces that by [`TARGET`] and [`STARTED`] | no new pod gets the volume; the target copies what has changed |
 //! | commit | changes node, path and generation, removes both, and sets [`OBSOLETE`] to the source | pods run on the target |
 //! | cancel | removes both, and sets [`OBSOLETE`] to the target | pods run on the source |
 //!
 //! The server has an obsolete copy deleted like any directory, so no request to a node removes a volume.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::peer::Ticket;
+
+/// On a PersistentVolume: the [`Location`] to which it is being copied while its pods run. Since 0.3.0.
+pub const AHEAD: &str = "litek8s.dev/local-path-move-ahead";
 /// On a PersistentVolume: the [`Location`] to which it is being moved.
 pub const TARGET: &str = "litek8s.dev/local-path-move";
 /// Beside it: since when. It tells a move from an earlier one to the same place.
 pub const STARTED: &str = "litek8s.dev/local-path-move-started";
+/// Beside that: its value, and a suffix that the command keeps changing. Since 0.3.0.
+pub const RENEWED: &str = "litek8s.dev/local-path-move-renewed";
+/// When [`RENEWED`] has not changed for this long, the server takes the move back to [`AHEAD`], so that pods start.
+pub const RENEW_TIMEOUT: Duration = Duration::from_secs(60);
 /// On a PersistentVolume: the [`Location`] of a copy to delete. The server removes it when that is done.
 pub const OBSOLETE: &str = "litek8s.dev/local-path-obsolete";
 
@@ -28,6 +38,61 @@ pub const SEND_PATH: &str = "volumes/send";
 pub const RECEIVE_PATH: &str = "volumes/receive";
 /// Likewise, with `path`: the answer is a [`Stat`], which is measured with `measure=true`. Since 0.3.0.
 pub const STAT_PATH: &str = "volumes/stat";
+/// Likewise, with a [`Pull`] as the body: starts or continues a copy from another node, which outlives the request. The
+/// answer is a [`PullStatus`], within a second. Since 0.3.0.
+pub const PULL_PATH: &str = "volumes/pull";
+/// Likewise, with `volume`: ends that copy, and keeps what has arrived. Since 0.3.0.
+pub const STOP_PATH: &str = "volumes/stop";
+
+/// What a target is to copy.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Pull {
+    /// The volume's name.
+    pub volume: String,
+    /// Its new [entry](super::entry).
+    pub path: String,
+    /// Its present [`Location`].
+    pub source: String,
+    /// From the source. A copy that has failed starts again only with a new one.
+    pub ticket: Ticket,
+    /// How far to go.
+    pub step: Step,
+}
+
+/// A step of a copy. Its text tells it from an earlier step of the same kind.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Step {
+    /// Reaches the source, and writes nothing.
+    #[default]
+    Connect,
+    /// Copies while pods run, until another pass would gain little.
+    Ahead(String),
+    /// Waits until the pods have ended, and makes the copy equal. The text is [`STARTED`].
+    Last(String),
+    /// Gives the copy of that last pass its name.
+    Publish(String),
+}
+
+/// How far a [`Pull`] is.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct PullStatus {
+    /// Of the current pass, counting what was found unchanged as copied. Its result is that of the step.
+    pub progress: Progress,
+    /// The number of that pass; 0 while the files of an earlier attempt are read.
+    pub pass: u64,
+    /// The content that has crossed the network since the nodes connected.
+    pub received_bytes: u64,
+    /// Why the last pass cannot begin yet.
+    pub waiting: Option<String>,
+    /// Whether the failure is that of the connection, so that another attempt may succeed.
+    pub is_interrupted: bool,
+}
 
 /// What a node has at a path.
 #[derive(Debug, Default, Serialize, Deserialize)]

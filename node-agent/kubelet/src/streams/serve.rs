@@ -22,6 +22,8 @@ use super::{Services, dial, forward, log, session};
 
 /// The interval of HTTP/2 pings on an idle connection, and the time limit for their answers.
 const PING: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15));
+/// The agent's own paths that take a `POST`.
+const POSTED: [&str; 3] = ["/volumes/", "/backups/", "/peers/"];
 
 /// Answers the server's requests until the connection ends.
 pub(super) async fn connection((upgraded, credit): (Upgraded, Credit), services: Services) {
@@ -64,7 +66,7 @@ async fn answer(services: &Services, request: Request<Receiving>) -> Response<Bo
     let (containers, method) = (&*services.containers, request.method().clone());
     let answer = match own(request.uri()) {
         Some(own) if method == Method::GET || method == Method::HEAD => Ok(read(services, &own).await),
-        Some(own) if method == Method::POST && own.path().starts_with("/volumes/") => {
+        Some(own) if method == Method::POST && POSTED.iter().any(|it| own.path().starts_with(it)) => {
             let body = request.into_body().into_data_stream().map(|data| data.map_err(std::io::Error::other));
             containers.post(&own, StreamExt::boxed(body)).await.map(streamed)
         }
