@@ -27,13 +27,14 @@ pub const ANNOTATION_SINGLE_INSTANCE: &str = "litek8s.dev/single-instance";
 pub const ANNOTATION_STAND_IN_FOR: &str = "litek8s.dev/stand-in-for";
 
 /// Whether a replacement of `pod` may start while `pod` may still be running: it belongs to a ReplicaSet, is not marked
-/// with [`ANNOTATION_SINGLE_INSTANCE`], and writes to no volume that outlives it.
+/// with [`ANNOTATION_SINGLE_INSTANCE`], asks for no fence, and writes to no volume that outlives it.
 pub fn may_run_twice(pod: &Pod) -> bool {
     let controller =
         pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
     let single = pod.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_SINGLE_INSTANCE));
     controller.is_some_and(|owner| owner.kind == "ReplicaSet" && owner.api_version.starts_with("apps/"))
         && single.is_none_or(|value| value != "true")
+        && !crate::fence::is_requested(pod)
         && pod
             .spec
             .as_ref()

@@ -5,6 +5,7 @@
 
 mod affinity;
 pub mod failover;
+pub mod fence;
 pub mod local_path;
 pub mod peer;
 mod pod;

@@ -17,6 +17,8 @@ use super::{NODES, patch_params};
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// The duration of the Lease in seconds: a kubelet's default.
 const LEASE_SECONDS: i32 = 40;
+/// The annotation of the Lease that repeats its `renewTime`, which tells this agent from one that fences no pod.
+const FEATURES_CURRENT: &str = "litek8s.dev/features-current-at";
 /// The label of a Node that has an agent of its own. The Helm chart's DaemonSet avoids such Nodes.
 pub(super) const AGENT_LABEL: &str = "litek8s.dev/agent";
 const STANDALONE: &str = "standalone";
@@ -70,15 +72,16 @@ pub(super) async fn renew_lease(
     let leases = Request::new(LEASES);
     let now = MicroTime(Timestamp::now());
     let spec = json!({"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now});
-    match kube.request_text(leases.patch(name, &patch_params(), &Patch::Merge(json!({"spec": spec})))?).await
-    {
+    let annotations = json!({FEATURES_CURRENT: now});
+    let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}, "spec": spec}));
+    match kube.request_text(leases.patch(name, &patch_params(), &patch)?).await {
         Err(kube::Error::Api(status)) if status.code == 404 => {}
         patched => return Ok(patched.map(drop)?),
     }
     // The owner reference makes the garbage collector delete the Lease together with its Node.
     let owner = node_uid.map(|uid| json!({"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}));
-    let metadata =
-        json!({"name": name, "namespace": "kube-node-lease", "ownerReferences": Vec::from_iter(owner)});
+    let metadata = json!({"name": name, "namespace": "kube-node-lease", "annotations": annotations,
+        "ownerReferences": Vec::from_iter(owner)});
     let lease =
         json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
     kube.request_text(leases.create(&PostParams::default(), serde_json::to_vec(&lease)?)?).await?;

@@ -1,0 +1,60 @@
+//! What server, agent and commands must read alike about a fenced pod: one that runs only while its node renews a
+//! lease, and so can be replaced when that node falls silent. See `docs/internals/fencing.md`.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Pod, PodCondition};
+
+/// Annotation of a Pod: `true` asks for the fence.
+pub const ANNOTATION_FENCE: &str = "litek8s.dev/fence";
+/// Condition of a Pod, by its node: `True` is the promise that it runs only with a lease. `False` says why not.
+pub const CONDITION_FENCED: &str = "litek8s.dev/Fenced";
+
+/// The namespace of the nodes' Leases.
+pub const LEASE_NAMESPACE: &str = "kube-node-lease";
+/// Annotation of a node's Lease, by the node: another value in each renewal for its fenced pods.
+pub const ANNOTATION_RENEWAL: &str = "litek8s.dev/fence-renewal";
+/// Annotation of a node's Lease, by the leader: the UIDs, separated by commas, of the pods that must never run again.
+pub const ANNOTATION_RELEASED: &str = "litek8s.dev/released-pods";
+/// Annotation of a node's Lease, by the node: it repeats `renewTime`. An agent that knows no fence leaves it behind.
+pub const ANNOTATION_CURRENT: &str = "litek8s.dev/features-current-at";
+
+/// How long a pod may run, from before the request of its node's last renewal.
+pub const LEASE_DURATION: Duration = Duration::from_secs(20);
+/// How long after its last keep-alive a watchdog device resets the machine.
+pub const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long after a renewal the pod has surely stopped: both of the above, and a margin for the rates of clocks. Nodes
+/// and servers of different versions rely on this, so it never falls and those never rise.
+pub const RELEASE_DELAY: Duration = Duration::from_secs(30);
+
+/// Whether `pod` asks for the fence.
+pub fn is_requested(pod: &Pod) -> bool {
+    let value = pod.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_FENCE));
+    value.is_some_and(|value| value == "true")
+}
+
+/// The node's answer. A node that knows no fence gives none.
+pub fn condition(pod: &Pod) -> Option<&PodCondition> {
+    pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == CONDITION_FENCED)
+}
+
+/// Whether the node of `pod` has promised to run it only with a lease.
+pub fn is_acknowledged(pod: &Pod) -> bool {
+    condition(pod).is_some_and(|condition| condition.status == "True")
+}
+
+/// Whether a controller would create a replacement of `pod` for another node.
+pub fn is_replaceable(pod: &Pod) -> bool {
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    owners.any(|owner| owner.controller == Some(true) && owner.kind != "DaemonSet")
+}
+
+/// Whether the leader releases `pod` when its lease has run out.
+pub fn is_in_force(pod: &Pod) -> bool {
+    is_requested(pod) && is_acknowledged(pod) && is_replaceable(pod)
+}
+
+/// The UIDs in the value of [`ANNOTATION_RELEASED`].
+pub fn released(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').filter(|uid| !uid.is_empty())
+}
