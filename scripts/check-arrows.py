@@ -47,7 +47,9 @@ ARROWS = {
     "reachability": set(),
     "client": {"daemon", "reconcile"},
     "kubelet": {"client", "csi", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"}
-    | {"devices", "plugins"},
+    | {"backup", "devices", "plugins", "restic"},
+    "backup": {"podspec"},
+    "restic": {"backup", "volume"},
     "image": {"daemon"},
     "runtime": {"volume", "daemon"},
     "volume": {"podspec"},
@@ -75,12 +77,15 @@ ARROWS = {
 # The crates that have client commands.
 for crate in ("litek8s", "cluster", "controllers", "doctor", "migrate", "monitoring", "node-agent", "peer", "storage", "web"):
     ARROWS[crate].add("cli")
+# The crates that start backup jobs on nodes.
+ARROWS["apiserver"].add("backup")
+ARROWS["storage"] |= {"backup", "restic"}
 # The crates that decode built-in kinds themselves.
 for crate in ("client", "controllers", "lab", "migrate", "policy-compiler", "workloads"):
     ARROWS[crate].add("codec")
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"codec", "store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"attach", "backups", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
+PURE |= {"attach", "backup", "backups", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

@@ -17,6 +17,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::usage::Usage;
+pub(crate) use format::Metadata;
 use format::{Reader, Record, Size, Writer};
 
 /// What a receiver has done, in bytes of content, for another thread to report.

@@ -10,10 +10,12 @@ mod walk;
 
 pub mod archive;
 pub mod atomic;
+pub mod changes;
 pub mod directory;
 pub mod fs_group;
 pub mod host_path;
 pub mod local;
+pub mod mirror;
 pub mod mount;
 pub mod quota;
 pub mod remove;

@@ -83,7 +83,7 @@ pub(super) struct Extent {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Metadata {
+pub(crate) struct Metadata {
     /// With the file's type.
     #[prost(uint32, tag = "1")]
     pub(super) mode: u32,

@@ -24,7 +24,7 @@ const HOST_ATTRIBUTES: [&str; 7] = [
 
 impl Metadata {
     /// `fd` may have `O_PATH`.
-    pub(super) fn read(fd: BorrowedFd<'_>, stat: &Stat) -> io::Result<Self> {
+    pub(crate) fn read(fd: BorrowedFd<'_>, stat: &Stat) -> io::Result<Self> {
         let kind = FileType::from_raw_mode(stat.st_mode);
         let is_device = matches!(kind, FileType::BlockDevice | FileType::CharacterDevice);
         Ok(Self {
@@ -56,7 +56,7 @@ impl Metadata {
     }
 
     /// Sets it on a file that is a symbolic link only if this says so.
-    pub(super) fn apply(&self, parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
+    pub(crate) fn apply(&self, parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
         // First, because it clears set-user-ID bits and capabilities.
         let (uid, gid) = (Uid::from_raw_unchecked(self.uid), Gid::from_raw_unchecked(self.gid));
         fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;

@@ -1,0 +1,111 @@
+//! What a node is asked to do.
+
+use litek8s_podspec::peer::Ticket;
+use serde::{Deserialize, Serialize};
+
+use crate::repository::Repository;
+use crate::snapshot::Tags;
+
+/// A task on a repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Job {
+    /// The node keeps it only in memory, and only while the job runs.
+    pub repository: Repository,
+    /// What to do.
+    pub task: Task,
+    /// The way to a folder on another node.
+    pub ticket: Option<Ticket>,
+}
+
+impl Job {
+    /// `task` on `repository`.
+    #[must_use]
+    pub fn new(repository: Repository, task: Task) -> Self {
+        Self { repository, task, ticket: None }
+    }
+}
+
+/// The kinds of jobs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+#[non_exhaustive]
+pub enum Task {
+    /// Reads the repository's ID and lists its snapshots, without a lock.
+    Open {
+        /// Creates the repository if the location has none.
+        init: bool,
+    },
+    /// Backs up claims as of one moment.
+    Backup(Backup),
+    /// Stores the server's snapshot, which follows the job's line in the request's body.
+    StoreServer {
+        /// `cluster` and `run`. The node sets the others.
+        tags: Tags,
+        /// The file's length. A body of another length starts no job.
+        bytes: u64,
+    },
+    /// `restic check`. It takes the exclusive lock.
+    Check {
+        /// The value of `--read-data-subset`: `100%`, `3/30`.
+        read_data: Option<String>,
+    },
+    /// `restic forget`. It takes the exclusive lock.
+    Forget {
+        /// Snapshots; there may be none.
+        ids: Vec<String>,
+        /// Frees the data that no snapshot uses afterwards.
+        prune: bool,
+    },
+    /// Unpacks a claim's snapshot into a new directory.
+    Restore(Restore),
+}
+
+/// Claims whose pods are frozen together. They succeed or fail together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Backup {
+    /// `cluster` and `run`. The node sets the others.
+    pub tags: Tags,
+    /// All on this node.
+    pub claims: Vec<Claim>,
+    /// The longest freeze. A backup that needs more fails.
+    pub freeze_timeout_seconds: u32,
+}
+
+/// A claim and its directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Claim {
+    /// `NAMESPACE/NAME`.
+    pub claim: String,
+    /// The name of its PersistentVolume.
+    pub volume: String,
+    /// The volume's entry in its folder, or its directory.
+    pub path: String,
+    /// The generation in the PersistentVolume.
+    pub generation: u64,
+}
+
+/// Which snapshot to unpack, and where.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Restore {
+    /// The snapshot's ID.
+    pub snapshot: String,
+    /// The directory's path in the snapshot.
+    pub source: String,
+    /// The name of the PersistentVolume.
+    pub volume: String,
+    /// The directory to create.
+    pub entry: String,
+    /// The generation of the new copy.
+    pub generation: u64,
+    /// The space that it needs.
+    pub bytes: u64,
+    /// The inodes that it needs.
+    pub inodes: u64,
+}

@@ -1,0 +1,13 @@
+//! Runs the stock `restic`, 0.14 or later, and backs up directories that are in use. Everything here blocks.
+//!
+//! Credentials reach restic through its environment and through files in memory: never through a command line or a disk.
+
+mod access;
+mod command;
+mod diagnosis;
+mod operations;
+mod process;
+mod restic;
+
+pub use command::Command;
+pub use restic::Restic;
