@@ -42,6 +42,7 @@ mod exposition;
 mod lookup;
 mod machine;
 mod metrics;
+mod peer;
 pub mod port;
 mod shutdown;
 mod stats;

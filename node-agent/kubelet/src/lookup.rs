@@ -1,6 +1,7 @@
 //! Answers the API server's questions about the node's pods: which container a stream is for, and what pods use.
 
 mod node_logs;
+mod peers;
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,6 +10,7 @@ use http::{Response, StatusCode, Uri};
 use litek8s_client::local_volumes;
 use litek8s_podspec::claim_name;
 use litek8s_podspec::local_path::transfer::{CHECK_PATH, RECEIVE_PATH, SEND_PATH, STAT_PATH};
+use litek8s_podspec::peer::GRANT_PATH;
 use litek8s_runtime::Sandbox;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,9 +18,10 @@ use serde_json::{Value, json};
 use crate::exposition::Exposition;
 use crate::host::Host;
 use crate::log_files;
+use crate::peer::Peers;
 use crate::pod::{name, namespace, pod_spec, uid};
 use crate::stats::{self, FilesCache, Sample, Sampler, Scope, VolumeSample};
-use crate::streams::{Body, ByteStream, ContainerHandle, Document, PodLookup, Refusal};
+use crate::streams::{Body, ByteStream, ContainerHandle, Document, PeerConnection, PodLookup, Refusal};
 use crate::table::PodView;
 use crate::volumes::local_path::{report, transfer};
 
@@ -31,6 +34,7 @@ pub(crate) struct Lookup {
     pub(crate) host: OnceLock<Arc<Host>>,
     pub(crate) sampler: Arc<Sampler>,
     files: FilesCache,
+    peers: Peers,
 }
 
 impl Lookup {
@@ -148,6 +152,7 @@ impl PodLookup for Lookup {
         Box::pin(async move {
             let (request, store) = (transfer::Request::of(uri), self.host()?.local_volumes.clone());
             match uri.path().trim_matches('/') {
+                GRANT_PATH => self.grant(body).await,
                 CHECK_PATH => request.check(store).await,
                 STAT_PATH => Ok(request.stat().await),
                 SEND_PATH => {
@@ -157,6 +162,13 @@ impl PodLookup for Lookup {
                 RECEIVE_PATH => request.receive(&store, body),
                 path => Err(Refusal::no_such_path(path)),
             }
+        })
+    }
+
+    fn serve_peer(&self, connection: PeerConnection) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(async move {
+            let host = self.host().map_err(|refusal| std::io::Error::other(refusal.message))?.clone();
+            self.peers.serve(connection.handshake, connection.slot, host).await.map_err(std::io::Error::other)
         })
     }
 

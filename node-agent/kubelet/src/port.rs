@@ -1,5 +1,6 @@
-//! The kubelet's port, at which Prometheus and metrics-server read a node. It serves nothing that changes the node or
-//! enters a container: those requests come only over the connection that the agent dials.
+//! The kubelet's port, at which Prometheus and metrics-server read a node. It serves them nothing that changes the node or
+//! enters a container: those requests come only over the connection that the agent dials. The agents of other nodes,
+//! which have tickets, are passed on before the handshake.
 //!
 //! ```text
 //! source address ─► limits ─► TLS ─► authentication, authorization (by a server) ─► the paths of `streams`
@@ -25,9 +26,10 @@ use litek8s_daemon::connections::{Limiter, Limits, Reason, Slot};
 use litek8s_daemon::{accept, serve, socket};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use crate::streams::Services;
+use crate::streams::{PeerConnection, Services};
 use crate::{Options, RuntimeOption};
 use access::Access;
 use certificate::Certificate;
@@ -121,7 +123,11 @@ impl Port {
 
     async fn requests(self: Arc<Self>, stream: TcpStream, slot: Arc<Slot>) -> anyhow::Result<()> {
         socket::tune_client(&stream)?;
-        let stream = self.certificate.acceptor().await?.accept(stream).await?;
+        let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        if handshake.client_hello().server_name() == Some(crate::peer::SERVER_NAME) {
+            return Ok(self.services.containers.serve_peer(PeerConnection { handshake, slot }).await?);
+        }
+        let stream = handshake.into_stream(self.certificate.acceptor().await?.config().clone()).await?;
         let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let peer: Option<Arc<[u8]>> = peer.map(|der| der.to_vec().into());
         let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 pub use containers::{
     Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions,
-    LogStream, NoContainers, Refusal, Running, TerminalSize,
+    LogStream, NoContainers, PeerConnection, Refusal, Running, TerminalSize,
 };
 pub use pods::{ContainerHandle, PodLookup, PodStreams};
 pub(crate) use response::{streamed, whole};

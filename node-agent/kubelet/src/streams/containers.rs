@@ -138,6 +138,12 @@ pub struct Document {
     pub body: Bytes,
 }
 
+/// A connection of another node's agent to the kubelet's port, of which only the ClientHello has been read.
+pub struct PeerConnection {
+    pub(crate) handshake: tokio_rustls::StartHandshake<tokio::net::TcpStream>,
+    pub(crate) slot: std::sync::Arc<litek8s_daemon::connections::Slot>,
+}
+
 /// The containers of a node.
 pub trait Containers: Send + Sync + 'static {
     /// Reads the log of a container. With `follow`, the stream continues until the container ends.
@@ -185,6 +191,11 @@ pub trait Containers: Send + Sync + 'static {
     /// Answers a `POST` below `nodes/NAME/proxy`, which takes the right to `create` that.
     fn post<'a>(&'a self, uri: &'a Uri, _body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
         Box::pin(async { Err(Refusal::no_such_path(uri.path())) })
+    }
+
+    /// Serves the agent of another node until it disconnects.
+    fn serve_peer(&self, _connection: PeerConnection) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(async { Err(std::io::ErrorKind::Unsupported.into()) })
     }
 }
 

@@ -13,7 +13,7 @@ use litek8s_runtime::{ContainerId, ExecSpec, Io, RuntimeError, Sandbox, SandboxS
 
 use super::containers::{
     Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, Exit, LogOptions,
-    LogStream, Refusal, Running, TerminalSize,
+    LogStream, PeerConnection, Refusal, Running, TerminalSize,
 };
 use super::dial::plain;
 
@@ -60,6 +60,11 @@ pub trait PodLookup: Send + Sync + 'static {
     /// As [`Containers::post`].
     fn post<'a>(&'a self, uri: &'a Uri, _body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
         Box::pin(async { Err(Refusal::no_such_path(uri.path())) })
+    }
+
+    /// As [`Containers::serve_peer`].
+    fn serve_peer(&self, _connection: PeerConnection) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
 }
 
@@ -177,6 +182,10 @@ impl Containers for PodStreams {
 
     fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
         self.pods.post(uri, body)
+    }
+
+    fn serve_peer(&self, connection: PeerConnection) -> BoxFuture<'_, io::Result<()>> {
+        self.pods.serve_peer(connection)
     }
 }
 

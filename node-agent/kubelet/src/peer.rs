@@ -1,0 +1,111 @@
+//! The path from one node's agent to another's, for moves and backups ([`litek8s_podspec::peer`]).
+//!
+//! ```text
+//! holder ─► mesh, or the node's address ─► the kubelet's port ─► TLS for SERVER_NAME ─► ticket ─► repository or volume
+//! ```
+//!
+//! The ticket names the one certificate to accept, which the serving agent has made for itself. So neither end asks a
+//! server, and a copy within a home goes on while its line is down. Tickets and key are never stored.
+
+mod dial;
+mod folder;
+mod link;
+mod remote;
+mod rest;
+mod serve;
+mod tickets;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use anyhow::Context;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+use litek8s_daemon::pki::Identity;
+use litek8s_daemon::tls::ServingCertificate;
+use litek8s_podspec::peer::{Grant, Purpose, Ticket};
+use rustls::ServerConfig;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+use folder::Folder;
+pub(crate) use folder::check_folder;
+pub(crate) use link::Link;
+pub(crate) use remote::RemoteRepository;
+pub(crate) use serve::Backend;
+use tickets::Tickets;
+
+/// The name in a handshake (SNI) that tells an agent from the port's other clients.
+pub(crate) const SERVER_NAME: &str = "peer.litek8s.invalid";
+/// `GET` with any ticket: succeeds unless the ticket has ended, or a request with it has failed at the disk.
+const STATUS_PATH: &str = "/status";
+/// On a Node that is in the mesh.
+const WIREGUARD_KEY: &str = "litek8s.dev/wireguard-public-key";
+
+/// The serving end.
+#[derive(Default)]
+pub(crate) struct Peers {
+    tickets: Tickets,
+    tls: OnceCell<Tls>,
+}
+
+struct Tls {
+    /// In PEM.
+    certificate: String,
+    config: Arc<ServerConfig>,
+}
+
+impl Peers {
+    /// Issues a ticket for this `node`.
+    pub(crate) async fn grant(&self, node: &Node, grant: Grant) -> anyhow::Result<Ticket> {
+        let mut ticket = Ticket::default();
+        ticket.node = node.name_any();
+        ticket.addresses = addresses(node).with_context(|| {
+            format!("the kubelet's port of {} is not open: see --kubelet-port", ticket.node)
+        })?;
+        if let Purpose::ReadRepository { path } | Purpose::AppendRepository { path } = grant.purpose.clone() {
+            tokio::task::spawn_blocking(move || Folder::open(path.as_ref()).map(|it| it.remove_old_drafts()))
+                .await??;
+        }
+        ticket.certificate = self.tls().await?.certificate.clone();
+        ticket.token = self.tickets.issue(grant, Instant::now())?;
+        Ok(ticket)
+    }
+
+    async fn tls(&self) -> anyhow::Result<&Tls> {
+        self.tls.get_or_try_init(|| async { Tls::generate() }).await
+    }
+}
+
+impl Tls {
+    fn generate() -> anyhow::Result<Self> {
+        let mut parameters = rcgen::CertificateParams::new([SERVER_NAME.to_owned()])?;
+        // It ends with the process, whatever the two clocks say.
+        parameters.not_before = rcgen::date_time_ymd(1970, 1, 1);
+        let key = rcgen::KeyPair::generate()?;
+        let identity =
+            Identity { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() };
+        let config =
+            ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+                .with_protocol_versions(&[&rustls::version::TLS13])?
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::new(ServingCertificate::new(&identity)?));
+        Ok(Self { certificate: identity.certificate, config: Arc::new(config) })
+    }
+}
+
+/// Where a node's port is, if it is open. The mesh comes first: it leads behind NAT, and passes the host's firewall.
+fn addresses(node: &Node) -> Option<Vec<SocketAddr>> {
+    let status = node.status.as_ref()?;
+    let port = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
+    let port = u16::try_from(port).ok().filter(|port| *port != 0)?;
+    let spec = node.spec.iter().filter(|_| node.annotations().contains_key(WIREGUARD_KEY));
+    let networks = spec.flat_map(|spec| spec.pod_cidrs.iter().flatten()).flat_map(|it| it.parse::<IpNet>());
+    let in_mesh = networks.filter_map(|network| network.hosts().find(|host| *host != network.network()));
+    let own = status.addresses.iter().flatten().flat_map(|one| one.address.parse::<IpAddr>());
+    Some(in_mesh.chain(own).map(|address| SocketAddr::new(address, port)).collect())
+}
+
+#[cfg(test)]
+mod tests;

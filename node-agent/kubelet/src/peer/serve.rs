@@ -1,0 +1,129 @@
+//! Answers another agent's requests. What a request reaches follows from its ticket alone.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::header::{AUTHORIZATION, CONNECTION, UPGRADE};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use litek8s_daemon::connections::Slot;
+use litek8s_podspec::peer::Purpose;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use tokio_rustls::{StartHandshake, TlsStream};
+
+use super::link::{self, Link};
+use super::tickets::Issued;
+use super::{Peers, STATUS_PATH, dial, rest};
+use crate::streams::{Body, Refusal};
+
+/// Longer than Go's clients keep an idle connection, so that no request meets its end.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_BUFFER: usize = 128 << 10;
+
+/// What the serving end needs of its node.
+pub(crate) trait Backend: Send + Sync {
+    /// Whether a node is known to have left the cluster.
+    fn has_left(&self, node: &str) -> bool;
+
+    /// Is the source of a move until `link` ends. Blocks.
+    fn send_volume(&self, path: &str, claim: &str, link: &Link);
+}
+
+impl Peers {
+    /// Serves a connection until it ends.
+    pub(crate) async fn serve(
+        &self,
+        handshake: StartHandshake<TcpStream>,
+        slot: Arc<Slot>,
+        backend: Arc<dyn Backend>,
+    ) -> anyhow::Result<()> {
+        let stream = TlsStream::from(handshake.into_stream(self.tls().await?.config.clone()).await?);
+        dial::tune(stream.get_ref().0)?;
+        let (slot, backend) = (&slot, &backend);
+        let service = service_fn(move |request| async move {
+            Ok::<_, Infallible>(self.answer(request, slot, backend).await.unwrap_or_else(Response::from))
+        });
+        let connection = hyper::server::conn::http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(MAX_BUFFER)
+            .serve_connection(TokioIo::new(stream), service);
+        Ok(connection.with_upgrades().await?)
+    }
+
+    async fn answer(
+        &self,
+        request: Request<Incoming>,
+        slot: &Arc<Slot>,
+        backend: &Arc<dyn Backend>,
+    ) -> Result<Response<Body>, Refusal> {
+        let ticket = self.admit(request.headers(), slot, &**backend)?;
+        let purpose = &ticket.grant.purpose;
+        if request.uri() == STATUS_PATH {
+            match ticket.failure.get() {
+                Some(cause) => Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, cause)),
+                None => Ok(Response::default()),
+            }
+        } else if let Purpose::ReadRepository { path } | Purpose::AppendRepository { path } = purpose {
+            let may_append = matches!(purpose, Purpose::AppendRepository { .. });
+            rest::answer(path.into(), may_append, request).await.inspect_err(|refusal| {
+                if refusal.code.is_server_error() && ticket.failure.set(refusal.message.clone()).is_ok() {
+                    let (node, error) = (&ticket.grant.holder, &refusal.message);
+                    tracing::warn!(node, error, "failed to serve the repository, refusing the request");
+                }
+            })
+        } else if let Purpose::ReadVolume { path, claim } = purpose.clone()
+            && request.headers().get(UPGRADE).is_some_and(|it| it == link::PROTOCOL)
+        {
+            let (slot, backend) = (slot.clone(), backend.clone());
+            Ok(upgrade(request, move |link| {
+                backend.send_volume(&path, &claim, &link);
+                drop(slot);
+            }))
+        } else {
+            Err(Refusal::new(StatusCode::FORBIDDEN, "the ticket is for something else"))
+        }
+    }
+
+    fn admit(&self, headers: &HeaderMap, slot: &Slot, backend: &dyn Backend) -> Result<Arc<Issued>, Refusal> {
+        let ticket = password(headers).and_then(|token| self.tickets.redeem(&token, Instant::now()));
+        match ticket.filter(|ticket| !backend.has_left(&ticket.grant.holder)) {
+            Some(ticket) if slot.authenticate(Some(&ticket.digest)) => Ok(ticket),
+            Some(_) => {
+                Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "the ticket has too many connections"))
+            }
+            None => Err(Refusal::new(StatusCode::UNAUTHORIZED, "the ticket is unknown, or has expired")),
+        }
+    }
+}
+
+/// That of RFC 7617, which is all that restic can send.
+fn password(headers: &HeaderMap) -> Option<String> {
+    let encoded = headers.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Basic ")?;
+    let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+    Some(text.split_once(':')?.1.to_owned())
+}
+
+/// Gives the connection to a thread of its own. The agent's exit would wait for one of the runtime's.
+fn upgrade(request: Request<Incoming>, work: impl FnOnce(Link) + Send + 'static) -> Response<Body> {
+    let start = async move {
+        let link = Link::accept(hyper::upgrade::on(request).await?)?;
+        anyhow::Ok(std::thread::Builder::new().name("volume-move".to_owned()).spawn(move || work(link))?)
+    };
+    tokio::spawn(async move {
+        if let Err(error) = start.await {
+            tracing::warn!(%error, "failed to send a volume, keeping it");
+        }
+    });
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    response.headers_mut().insert(UPGRADE, HeaderValue::from_static(link::PROTOCOL));
+    response
+}
