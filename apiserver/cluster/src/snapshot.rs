@@ -1,6 +1,8 @@
 //! The commands `litek8s server snapshot save`, `verify` and `restore`: they write the whole cluster to a file, check
 //! such a file, and make a new cluster of one server from it.
 
+pub mod lost;
+
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,6 +27,7 @@ use crate::protocol::SNAPSHOT_PATH;
 use crate::retry;
 use crate::shared::{SHARED, Shared};
 use crate::{lease, membership, reset};
+use lost::Lost;
 
 /// The passphrase that a server with the default directory makes for its snapshots.
 const GENERATED_PASSPHRASE: &str = "/var/lib/litek8s/secrets-encryption/snapshot-passphrase";
@@ -147,15 +150,20 @@ pub fn verify_as(verify: &Verify, format: Format) -> anyhow::Result<()> {
 
 /// Creates a data directory from a snapshot: a new cluster of one server, with the objects and keys of the old one.
 pub fn restore(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(unpack(restore, false))
+    restore_with(restore, false, Lost::default())
 }
 
 /// Like [`restore`], but the files of a server that is in the directory are [set aside](reset).
 pub fn replace(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(unpack(restore, true))
+    restore_with(restore, true, Lost::default())
 }
 
-async fn unpack(restore: Restore, replace: bool) -> anyhow::Result<()> {
+/// Like [`restore`] or [`replace`], and frees the names of the `lost` nodes.
+pub fn restore_with(restore: Restore, replace: bool, lost: Lost) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(unpack(restore, replace, lost))
+}
+
+async fn unpack(restore: Restore, replace: bool, lost: Lost) -> anyhow::Result<()> {
     let backup = Passphrase::read(&restore.passphrase_file)?.open(&restore.file)?;
     for name in SHARED {
         ensure!(backup.files.contains_key(name), "{} holds no {name}", restore.file.display());
@@ -181,7 +189,14 @@ async fn unpack(restore: Restore, replace: bool) -> anyhow::Result<()> {
     let peer = Peer { id: 0, name, address: String::new(), witness: false };
     let mut store = litek8s_raft::Config::new(directory, peer.name.clone());
     Encryption::open(&mut store).with_context(|| format!("restore into {}", directory.display()))?;
-    let made = litek8s_raft::restore_with(store, || backup.snapshot(), peer, forget).await;
+    let mut freed = Ok(());
+    let amend = |view: &litek8s_store::View| {
+        let mut commands = forget(view);
+        freed = lost.commands(view).map(|more| commands.extend(more));
+        commands
+    };
+    let made = litek8s_raft::restore_with(store, || backup.snapshot(), peer, amend).await;
+    freed.context("no server starts here until you run this again with another --lost")?;
     let summary = made.with_context(|| format!("restore into {}", directory.display()))?;
     for name in SHARED {
         let path = directory.join(name);
@@ -194,7 +209,8 @@ async fn unpack(restore: Restore, replace: bool) -> anyhow::Result<()> {
         "Stop the cluster's other servers; they can join this one after `litek8s server reset`.\n\
          Start it with its former flags: `systemctl start litek8s-server`, or on a new machine `litek8s install server`.\n\
          An application that is younger than the snapshot needs `litek8s volume restore NAMESPACE/CLAIM` before it is\n\
-         applied again, or it may start empty."
+         applied again, or it may start empty.\n\
+         Pods whose volumes are lost wait. When the nodes have joined, run `litek8s backup restore --missing`."
     );
     Ok(())
 }

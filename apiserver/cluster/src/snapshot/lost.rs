@@ -1,0 +1,49 @@
+//! Frees the names of nodes whose keys were lost with their disks. Their Nodes stay, with labels, taints and pods.
+//!
+//! A name is bound to a key and to its Node's uid, in a ConfigMap. With another uid there, the server treats the name as
+//! that of a deleted Node: it refuses the key, and admits the next machine that has a token.
+
+use anyhow::{Context, ensure};
+use litek8s_store::{Command, GroupResource, ObjectKey, Precondition, View};
+use serde_json::{Value, json};
+
+/// What precedes a node's name in that of its binding, in `kube-system`.
+pub const BINDING_PREFIX: &str = "litek8s-node.";
+/// The binding's label with the uid of the Node.
+pub const NODE_UID: &str = "litek8s.dev/node-uid";
+
+/// The flags of a restore that name the nodes which are installed anew.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Lost {
+    /// Nodes whose disks are lost, separated by commas: new machines may join under their names, and get their labels
+    #[arg(long = "lost", value_name = "NODE", value_delimiter = ',')]
+    nodes: Vec<String>,
+    /// As --lost with all nodes
+    #[arg(long = "all-lost", conflicts_with = "nodes")]
+    all: bool,
+}
+
+impl Lost {
+    /// The commands that withdraw their keys. Fails for a name that is no Node.
+    pub(super) fn commands(&self, view: &View) -> anyhow::Result<Vec<Command>> {
+        let resource = GroupResource::new("", "nodes");
+        let known: Vec<String> = view.list(&resource, None).map(|node| node.key.name.to_string()).collect();
+        let mut commands = Vec::new();
+        for name in if self.all { &known } else { &self.nodes } {
+            ensure!(known.contains(name), "the snapshot has no node {name:?}, only: {}", known.join(", "));
+            let binding = format!("{BINDING_PREFIX}{name}");
+            let key = ObjectKey::new(GroupResource::new("", "configmaps"), "kube-system", &binding);
+            let Some(found) = view.get(&key) else {
+                eprintln!("warning: {name} has no key: before it joins, run `kubectl delete node {name}`");
+                continue;
+            };
+            let mut object: Value =
+                serde_json::from_slice(&found.json).with_context(|| format!("failed to read {binding}"))?;
+            object["metadata"]["labels"][NODE_UID] = json!("lost");
+            let (object, precondition) = (object.to_string().into(), Precondition::default());
+            commands.push(Command::Update { key, object, precondition, claims: Vec::new() });
+            println!("a new machine may join as {name}");
+        }
+        Ok(commands)
+    }
+}
