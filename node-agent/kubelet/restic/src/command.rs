@@ -46,6 +46,8 @@ pub struct Command<'a> {
     /// restic writes to a pipe that holds one packet, so it cannot get far ahead of the line that is being handled.
     pub(crate) is_paced: bool,
     pub(crate) may_be_incomplete: bool,
+    /// Gets the bytes that restic has written, several times a second.
+    pub(crate) on_written: Option<&'a dyn Fn(u64)>,
 }
 
 impl Restic {
@@ -58,6 +60,7 @@ impl Restic {
             stdout: None,
             is_paced: false,
             may_be_incomplete: false,
+            on_written: None,
         }
     }
 }
@@ -65,7 +68,7 @@ impl Restic {
 impl Command<'_> {
     /// Runs it to its end. `on_line` gets the lines of both outputs, and its error kills restic.
     pub fn run(self, on_line: &mut dyn FnMut(&str) -> Result<(), Failure>) -> Result<(), Failure> {
-        let (restic, may_be_incomplete) = (self.restic, self.may_be_incomplete);
+        let Self { restic, may_be_incomplete, on_written, .. } = self;
         restic.check_cancelled()?;
         let (mut output, input) = pipe(self.is_paced).map_err(not_run)?;
         let mut process = self.spawn(input).map_err(not_run)?;
@@ -86,6 +89,9 @@ impl Command<'_> {
                     }
                     line.clear();
                 }
+            }
+            if let Some(report) = on_written {
+                report(process.written().unwrap_or(0));
             }
             if activity.idle_time(&process) > restic.idle_timeout {
                 return Err(diagnosis.stalled(restic.idle_timeout));

@@ -8,6 +8,7 @@ mod diagnosis;
 mod operations;
 mod process;
 mod restic;
+mod restore;
 
 pub use command::Command;
 pub use restic::Restic;

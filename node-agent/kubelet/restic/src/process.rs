@@ -48,8 +48,16 @@ impl Process {
 
     /// The bytes that it has read and written, on files and sockets, if the kernel counts them.
     pub(crate) fn transferred(&self) -> Option<u64> {
+        Some(self.counter("rchar: ")? + self.written()?)
+    }
+
+    pub(crate) fn written(&self) -> Option<u64> {
+        self.counter("wchar: ")
+    }
+
+    fn counter(&self, prefix: &str) -> Option<u64> {
         let counters = fs::read_to_string(format!("/proc/{}/io", self.child.id())).ok()?;
-        counters.lines().take(2).map(|line| line.split_once(' ')?.1.parse::<u64>().ok()).sum()
+        counters.lines().find_map(|line| line.strip_prefix(prefix)?.parse().ok())
     }
 
     pub(crate) fn wait(&mut self) -> io::Result<ExitStatus> {

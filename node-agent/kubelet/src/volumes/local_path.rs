@@ -4,6 +4,7 @@
 
 mod mount;
 pub(crate) mod report;
+pub(crate) mod restore;
 mod store;
 pub(crate) mod transfer;
 mod trash;

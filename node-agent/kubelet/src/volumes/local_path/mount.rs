@@ -88,8 +88,9 @@ impl LocalPath {
             Err(error) if error.is::<Missing>() => {
                 store.record_missing(name, generation.number, path).unwrap_or_else(warn);
                 bail!(
-                    "{error}. If that is lost, unpack a backup into another directory, then `litek8s volume rebind {claim} \
-                     --directory DIR --evict`; with an empty one the application starts without its data"
+                    "{error}. If that is lost, `litek8s backup restore --missing` brings its backup. Without one, `litek8s \
+                     volume rebind {claim} --directory DIR --evict` gives it another directory; with an empty one the \
+                     application starts without its data"
                 )
             }
             Err(error) => Err(error),

@@ -7,6 +7,7 @@ mod generation;
 mod incoming;
 mod linked;
 mod lost;
+mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -139,6 +140,7 @@ impl Store {
         for folder in self.folders() {
             let warn =
                 |error| tracing::warn!(folder = %folder.display(), %error, "failed to empty the trash");
+            self.give_up_restores(&folder).unwrap_or_else(warn);
             trash::erase(&folder).unwrap_or_else(warn);
             for entry in trash::list(&folder) {
                 let has_expired = entry.expires <= now;

@@ -13,7 +13,7 @@ use crate::disk::entries;
 
 const TRASH: &str = ".trash";
 /// The extension of an entry whose files are being removed.
-const ERASING: &str = "erasing";
+pub(super) const ERASING: &str = "erasing";
 pub(super) const RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 /// A deleted volume. Entries sort by age.

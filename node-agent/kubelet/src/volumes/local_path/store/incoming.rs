@@ -78,7 +78,7 @@ impl Store {
     }
 
     /// Erases as much trash as a tree at `entry` needs, and none if that does not make enough room.
-    fn make_room(&self, entry: &Path, needed: Usage) -> io::Result<()> {
+    pub(super) fn make_room(&self, entry: &Path, needed: Usage) -> io::Result<()> {
         Self::check_room(entry, needed)?;
         let is_short =
             |it: &Path| it == folder_of(entry) && matches!(lack(it, needed, Usage::default()), Ok(Some(_)));
