@@ -14,7 +14,7 @@ ARROWS = {
     "manifests": {"client", "machinery", "daemon"},
     "doctor": {"podspec", "client", "controllers", "policy-compiler", "crds", "daemon"},
     "peer": {"crds", "client", "daemon", "plan", "tunnel"},
-    "storage": {"podspec", "client", "daemon"},
+    "storage": {"cluster", "crds", "podspec", "client", "daemon"},
     "install": {"client", "firewall", "kernel", "daemon"},
     "firewall": {"daemon"},
     "monitoring": {"promql", "client", "daemon"},

@@ -22,7 +22,7 @@ pub(crate) struct Busy(String);
 /// The error of a node that does not know a request.
 #[derive(Debug, thiserror::Error)]
 #[error("its agent is older than 0.2.0")]
-struct Unsupported;
+pub(crate) struct Unsupported;
 
 /// What a node has at a path; `None` from an agent before 0.3.0.
 pub(crate) async fn stat(client: &Client, node: &str, path: &str, measure: bool) -> Result<Option<Stat>> {

@@ -110,7 +110,9 @@ impl Restore {
             free.retain(|volume| !volume.superseded);
         }
         match free[..] {
-            [] if bound.is_empty() => bail!("no node has a volume {wanted:?}: see `litek8s volume list`"),
+            [] if bound.is_empty() => {
+                bail!("no node has a volume {wanted:?}: see `litek8s volume list`, and `litek8s backup list`")
+            }
             [] => bail!("{wanted} is bound, and no node has an earlier volume of it"),
             [volume] if volume.superseded && self.node.is_none() => bail!(
                 "{0} has only an older copy of {wanted}: to use it without the newer data, give --node {0}",
@@ -182,7 +184,7 @@ impl Claim {
     }
 
     /// Fails if the claim has, or is going to get, another volume than `own`, which is at `path`.
-    async fn check_free(
+    pub(crate) async fn check_free(
         &self,
         client: &Client,
         all: &[Volume],
@@ -216,7 +218,7 @@ impl Claim {
         json!({"namespace": self.namespace, "name": self.name, "uid": null, "resourceVersion": null})
     }
 
-    fn announce(&self, volume: &str) {
+    pub(crate) fn announce(&self, volume: &str) {
         println!(
             "{volume} is reserved for the claim {}/{}; apply that claim if it does not exist",
             self.namespace, self.name
@@ -243,7 +245,7 @@ pub(crate) async fn node(client: &Client, name: &str) -> Result<Node> {
 }
 
 /// Creates a volume that outlasts its claim, and returns its name. The server gives it the size that the claim asks for.
-async fn create(
+pub(crate) async fn create(
     client: &Client,
     mut metadata: Value,
     node: &str,

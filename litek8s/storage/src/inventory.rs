@@ -48,9 +48,9 @@ pub(crate) struct Volume {
     pub(crate) data: Data,
     /// Whether the volume has a newer copy elsewhere.
     pub(crate) superseded: bool,
-    /// Whether its PersistentVolume says that it has had a directory.
+    /// Whether it has had a directory, if its PersistentVolume says.
     #[serde(skip)]
-    had_data: bool,
+    pub(crate) had_data: Option<bool>,
     pub(crate) expires: Option<Time>,
     pub(crate) used_bytes: Option<u64>,
     pub(crate) available_bytes: Option<u64>,
@@ -73,10 +73,19 @@ pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
             Err(error) => eprintln!("warning: {error:#}"),
         }
     }
+    from_reports(client, &nodes, reports).await
+}
+
+/// All volumes, given the directories of each node that has answered.
+pub(crate) async fn from_reports(
+    client: &Client,
+    nodes: &[Node],
+    reports: BTreeMap<String, Vec<Directory>>,
+) -> Result<Vec<Volume>> {
     // After the nodes, so that a volume which is made meanwhile is no orphan.
     let objects =
         litek8s_client::list(client, Selector::all()).await.context("failed to list the volumes")?;
-    let (mut volumes, generations) = (join(&objects, reports), Generations::of(&nodes));
+    let (mut volumes, generations) = (join(&objects, reports), Generations::of(nodes));
     for volume in &mut volumes {
         let path = volume.path.to_string_lossy();
         let target = Some(generations.resolve(&volume.node, &path)).filter(|target| *target != path);
@@ -109,7 +118,7 @@ fn join(objects: &[PersistentVolume], reports: BTreeMap<String, Vec<Directory>>)
     let mut volumes: Vec<Volume> = objects.iter().filter_map(Volume::of_object).collect();
     for (node, directories) in reports {
         for volume in volumes.iter_mut().filter(|volume| volume.node == node) {
-            volume.data = if volume.had_data { Data::Missing } else { Data::Unused };
+            volume.data = if volume.had_data == Some(true) { Data::Missing } else { Data::Unused };
         }
         for directory in directories {
             let is_same = |volume: &Volume| volume.node == node && volume.path == directory.path;
@@ -136,7 +145,7 @@ impl Volume {
             phase: None,
             data,
             superseded: false,
-            had_data: false,
+            had_data: None,
             expires: None,
             used_bytes: None,
             available_bytes: None,
@@ -151,7 +160,7 @@ impl Volume {
             object.status.as_ref().and_then(|status| status.phase.clone()).or(Some("Pending".to_owned()));
         Some(Self {
             phase,
-            had_data: object.annotations().get(local_path::CREATED).is_some_and(|it| it == "true"),
+            had_data: object.annotations().get(local_path::CREATED).map(|it| it == "true"),
             directory: link.map(|_| path.into()),
             moving_to: target.map(|it| it.node.to_owned()),
             ..Self::new(object.name_any(), node, link.unwrap_or(path).into(), claim_of(object))
@@ -159,10 +168,7 @@ impl Volume {
     }
 
     fn orphan(node: &str, directory: &Directory) -> Self {
-        let file_name = directory.path.file_name().unwrap_or_default().to_string_lossy();
-        let claim = file_name
-            .strip_prefix(&format!("{}_", directory.volume))
-            .map(|claim| claim.replacen('_', "/", 1));
+        let claim = local_path::inventory::claim_of(&directory.path.to_string_lossy());
         Self::new(directory.volume.clone(), node, directory.path.clone(), claim)
     }
 

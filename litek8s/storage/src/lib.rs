@@ -1,6 +1,7 @@
-//! `litek8s volume`: the `local-path` volumes of all nodes. It needs only the API, so nodes may be behind NAT.
+//! `litek8s volume` and [`litek8s backup`](backup): the `local-path` volumes of all nodes. They need only the API, so nodes may be behind NAT.
 
 mod agent;
+pub mod backup;
 mod bind;
 mod generations;
 mod inventory;
@@ -8,7 +9,7 @@ mod list;
 mod other;
 mod transfer;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use litek8s_client::transport;
@@ -45,10 +46,7 @@ impl Command {
     /// When a request fails, or the volume or the claim is in use.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let mut config = litek8s_cli::config(self.kubeconfig.as_deref()).await?;
-            // It would repeat for minutes what a stopped agent or a disruption budget refuses.
-            config.default_retry = false;
-            let client = transport::client(config)?;
+            let client = connect(self.kubeconfig.as_deref()).await?;
             let finished = match self.action {
                 Action::List(output) => list::print(&client, output.format).await,
                 Action::Restore(restore) => restore.run(&client).await,
@@ -59,4 +57,11 @@ impl Command {
             finished.map_err(litek8s_cli::advise)
         })
     }
+}
+
+async fn connect(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Client> {
+    let mut config = litek8s_cli::config(kubeconfig).await?;
+    // It would repeat for minutes what a stopped agent or a disruption budget refuses.
+    config.default_retry = false;
+    Ok(transport::client(config)?)
 }

@@ -4,6 +4,7 @@
 mod copy;
 mod pods;
 mod rebind;
+pub(crate) mod replace;
 mod target;
 mod volume;
 

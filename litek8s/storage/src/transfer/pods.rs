@@ -81,7 +81,7 @@ async fn users(api: &Api<Pod>, claim: &Claim) -> Result<Vec<Pod>> {
     with_claim(api, claim, "spec.nodeName!=").await
 }
 
-async fn with_claim(api: &Api<Pod>, claim: &Claim, fields: &str) -> Result<Vec<Pod>> {
+pub(super) async fn with_claim(api: &Api<Pod>, claim: &Claim, fields: &str) -> Result<Vec<Pod>> {
     let mut pods = api.list(&ListParams::default().fields(fields)).await?.items;
     pods.retain(|pod| {
         let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());

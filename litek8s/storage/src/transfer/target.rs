@@ -47,7 +47,7 @@ pub(super) async fn choose(
 }
 
 /// The first folder that a new volume of the class could get.
-async fn default_folder(client: &Client, class: &str, node: &str, own: &str) -> Result<String> {
+pub(crate) async fn default_folder(client: &Client, class: &str, node: &str, own: &str) -> Result<String> {
     let found = Api::<StorageClass>::all(client.clone()).get_opt(class).await?;
     let node_path =
         found.and_then(|class| class.parameters?.remove("nodePath")).filter(|path| !path.is_empty());

@@ -73,6 +73,15 @@ impl Volume {
         local_path::provisioned_for(Path::new(entry)) == Some(self.name.as_str())
     }
 
+    /// A restored backup is not at the path of a `pathPattern`, which the replaced directory keeps.
+    fn follows_pattern(&self, entry: &str) -> bool {
+        self.is_own(entry) && !local_path::is_restored(entry)
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        generation_of(&self.object).map_or(0, |it| it.number)
+    }
+
     /// Where the nodes have newer data than at its location.
     pub(super) fn newer_copy<'a>(&self, generations: &'a Generations) -> Option<Location<'a>> {
         let (newest, stored) = (generations.newest(&self.name)?, generation_of(&self.object)?);
@@ -83,7 +92,7 @@ impl Volume {
     pub(super) fn directory_at(&self, entry: &str) -> String {
         let below = self.annotation(LINK).and_then(|link| self.directory()?.strip_prefix(folder_of(link)));
         below
-            .filter(|_| self.is_own(entry))
+            .filter(|_| self.follows_pattern(entry))
             .map_or(entry.to_owned(), |below| format!("{}{below}", folder_of(entry)))
     }
 
@@ -107,8 +116,8 @@ impl Volume {
     pub(super) async fn switch(&mut self, target: Location<'_>, obsolete: Option<String>) -> Result<()> {
         let generations = Generations::read(&self.client).await?;
         ensure!(self.is_still_moving().await?, "another command has ended this move");
-        let generation = generations.next(&self.name, generation_of(&self.object).map_or(0, |it| it.number));
-        let link = self.annotation(LINK).and(Some(target.path)).filter(|entry| self.is_own(entry));
+        let generation = generations.next(&self.name, self.generation());
+        let link = self.annotation(LINK).and(Some(target.path)).filter(|entry| self.follows_pattern(entry));
         let node = Api::<Node>::all(self.client.clone()).get(target.node).await?;
         let annotations = json!({
             NODE: target.node, LINK: link, GENERATION: generation.to_string(), CREATED: "true",

@@ -1,0 +1,97 @@
+//! `litek8s backup`. The nodes run restic, so the command needs only the API, and no file of a volume passes through it.
+//! Only `restore-server` opens the repository itself.
+
+mod catalog;
+mod jobs;
+mod list;
+mod missing;
+mod progress;
+mod restore;
+mod run;
+mod server;
+mod target;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use futures::future::BoxFuture;
+use kube::Client;
+use litek8s_backup::Task;
+use tokio_util::sync::CancellationToken;
+
+use jobs::Jobs;
+
+/// The arguments of `litek8s backup`.
+#[derive(Debug, clap::Args)]
+pub struct Command {
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
+    kubeconfig: Option<PathBuf>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Back up now, and wait for the result
+    Run(run::Run),
+    /// Show the complete backups in the repository
+    #[command(visible_alias = "ls")]
+    List(list::List),
+    /// Check the repository for damage; no backup can run meanwhile
+    Check {
+        /// Also read all data, which downloads the whole repository to a node
+        #[arg(long)]
+        read_data: bool,
+    },
+    /// Give claims the data of a backup; the directories that they had are kept
+    Restore(restore::Restore),
+    /// Make this machine the server of the cluster that is in a repository
+    RestoreServer(server::RestoreServer),
+}
+
+impl Command {
+    /// Runs the command. `shutdown` also cancels the job that a node runs for it.
+    ///
+    /// # Errors
+    /// When backups are not set up, or a request or a node's job fails.
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let running = jobs::Running::default();
+            let consequence = match self.action {
+                Action::Run(_) => "; the backup goes on",
+                Action::Restore(_) | Action::RestoreServer(_) => {
+                    "; nothing was deleted: run this again to finish"
+                }
+                Action::List(_) | Action::Check { .. } => "",
+            };
+            let result = shutdown.run_until_cancelled(self.dispatch(&running)).await;
+            if result.is_none() {
+                running.cancel().await;
+            }
+            result.with_context(|| format!("interrupted{consequence}"))?.map_err(litek8s_cli::advise)
+        })
+    }
+
+    async fn dispatch(self, running: &jobs::Running) -> Result<()> {
+        let client = crate::connect(self.kubeconfig.as_deref());
+        let jobs = |client: Client| Jobs::new(client, running.clone());
+        match self.action {
+            Action::Run(run) => run.run(&client.await?).await,
+            Action::List(list) => list.run(&jobs(client.await?).await?).await,
+            Action::Check { read_data } => check(&jobs(client.await?).await?, read_data).await,
+            Action::Restore(restore) => restore.run(&jobs(client.await?).await?).await,
+            Action::RestoreServer(restore) => restore.run().await,
+        }
+    }
+}
+
+async fn check(jobs: &Jobs, read_data: bool) -> Result<()> {
+    let task = Task::Check { read_data: read_data.then(|| "100%".to_owned()) };
+    jobs.run_anywhere(task, "checking the repository").await?;
+    if read_data {
+        println!("the repository and all of its data are intact");
+    } else {
+        println!("the repository's structure is intact; --read-data checks the data too");
+    }
+    Ok(())
+}

@@ -1,0 +1,187 @@
+//! The complete backups of a repository, and which of them a restore takes.
+
+use anyhow::{Context, Result, bail, ensure};
+use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::jiff::civil::DateTime;
+use k8s_openapi::jiff::tz::TimeZone;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kube::Api;
+use litek8s_backup::{Snapshot, Task};
+use litek8s_daemon::output::{describe_age, describe_size};
+
+use super::jobs::Jobs;
+
+/// The flags that choose another backup than the newest.
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct Choice {
+    /// An ID from `litek8s backup list`: that backup, and the others of its run
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    backup: Option<String>,
+    /// The last backup up to this time: 2026-03-01, 2026-03-01T18:00 (both in UTC), 2026-03-01T18:00+01:00, or an age such as 36h
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "backup")]
+    before: Option<Timestamp>,
+}
+
+impl Choice {
+    pub(super) fn is_newest(&self) -> bool {
+        self.backup.is_none() && self.before.is_none()
+    }
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let civil = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+    let age = || Timestamp::now().checked_sub(text.parse::<SignedDuration>().ok()?.abs()).ok();
+    text.parse()
+        .ok()
+        .or_else(civil)
+        .or_else(age)
+        .ok_or("expected a time such as 2026-03-01T18:00, or an age such as 36h")
+}
+
+/// When a backup's files were in this state.
+pub(super) fn moment(backup: &Snapshot) -> Timestamp {
+    backup.tags.moment.parse().unwrap_or(backup.time.0)
+}
+
+pub(super) fn age(backup: &Snapshot) -> String {
+    describe_age(Timestamp::now().duration_since(moment(backup)).try_into().unwrap_or_default())
+}
+
+pub(super) fn describe(backup: &Snapshot) -> String {
+    let size = describe_size(backup.tags.bytes);
+    format!("backup {:.8} of {:.0} ({} old, {size})", backup.id, moment(backup), age(backup))
+}
+
+/// Whether two claims were frozen together.
+pub(super) fn is_same_moment(a: &Snapshot, b: &Snapshot) -> bool {
+    a.tags.node == b.tags.node && a.tags.moment == b.tags.moment && a.tags.server == b.tags.server
+}
+
+pub(super) struct Catalog {
+    /// The oldest first.
+    pub(super) backups: Vec<Snapshot>,
+    /// Backups of other clusters are taken only by their ID.
+    cluster: Option<String>,
+}
+
+impl Catalog {
+    pub(super) fn new(mut backups: Vec<Snapshot>, cluster: Option<String>) -> Self {
+        backups.retain(|snapshot| snapshot.tags.complete);
+        backups.sort_by_cached_key(moment);
+        Self { backups, cluster }
+    }
+
+    pub(super) async fn read(jobs: &Jobs) -> Result<Self> {
+        let system = Api::<Namespace>::all(jobs.client.clone()).get("kube-system").await?;
+        let opened = jobs.run_anywhere(Task::Open { init: false }, "reading the repository").await?;
+        Ok(Self::new(opened.snapshots, system.metadata.uid))
+    }
+
+    pub(super) fn is_own(&self, backup: &Snapshot) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| *cluster == backup.tags.cluster)
+    }
+
+    /// The backups that a choice allows, the best last.
+    pub(super) fn candidates(&self, choice: &Choice) -> Result<Vec<&Snapshot>> {
+        let Some(id) = &choice.backup else {
+            let limit = choice.before.unwrap_or(Timestamp::MAX).as_second();
+            return Ok(self
+                .backups
+                .iter()
+                .filter(|it| self.is_own(it) && moment(it).as_second() <= limit)
+                .collect());
+        };
+        let mut named = self.backups.iter().filter(|it| it.id.starts_with(id));
+        let first = named
+            .next()
+            .with_context(|| format!("no complete backup has the ID {id}: see `litek8s backup list`"))?;
+        ensure!(named.next().is_none(), "several backups begin with {id}: give more digits");
+        let mut run = Vec::from_iter(
+            self.backups
+                .iter()
+                .filter(|it| it.tags.cluster == first.tags.cluster && it.tags.run == first.tags.run),
+        );
+        run.sort_by_key(|it| (is_same_moment(it, first), it.id == first.id));
+        Ok(run)
+    }
+
+    /// The backup of the claim `NAMESPACE/NAME`.
+    pub(super) fn choose(&self, claim: &str, choice: &Choice) -> Result<&Snapshot> {
+        if let Some(found) = self.candidates(choice)?.into_iter().rfind(|it| it.tags.claim == claim) {
+            return Ok(found);
+        }
+        match self.backups.iter().rfind(|it| it.tags.claim == claim) {
+            None => bail!("{claim} has no backup: see `litek8s backup list`"),
+            Some(other) if choice.is_newest() => {
+                bail!("only another cluster has backed up {claim}: --backup {:.8} takes its newest", other.id)
+            }
+            Some(_) => bail!("{claim} has no such backup: see `litek8s backup list {claim}`"),
+        }
+    }
+
+    /// Takes claims that were frozen together back to the last moment that has all of them. A job that fails between two
+    /// claims leaves a moment that has only one.
+    pub(super) fn align<'a>(&'a self, chosen: &mut [&'a Snapshot]) {
+        for earlier in self.backups.iter().rev() {
+            if chosen.iter().any(|it| is_same_moment(it, earlier)) {
+                let is_later =
+                    |it: &Snapshot| it.tags.claim == earlier.tags.claim && moment(it) > moment(earlier);
+                chosen.iter_mut().filter(|it| is_later(it)).for_each(|later| *later = earlier);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// An ID is the claim and the day. `a` and `b` share a pod.
+    fn catalog() -> Catalog {
+        let backups = ["a4", "a1", "b1", "c1", "a2", "c2", "a3", "d4"].map(|id| {
+            let (claim, day) = id.split_at(1);
+            let tags = json!({
+                "claim": claim, "run": day, "moment": format!("2026-03-0{day}T03:00:00.5Z"), "complete": day != "3",
+                "cluster": if day == "4" { "other" } else { "own" }, "node": if claim == "c" { "n2" } else { "n1" },
+            });
+            Snapshot::new(id.to_owned(), Time(Timestamp::UNIX_EPOCH), from_value(tags).unwrap())
+        });
+        Catalog::new(backups.into(), Some("own".to_owned()))
+    }
+
+    #[test]
+    fn a_partial_backup_is_never_chosen_and_another_clusters_only_by_its_id() {
+        for (claim, backup, before, expected) in [
+            ("a", None, None, "a2"),
+            ("a", None, Some("2026-03-02"), "a1"),
+            ("a", None, Some("2026-03-02T04:00+01:00"), "a2"),
+            ("a", None, Some("900000h"), "a has no such backup"),
+            ("a", Some("c1"), None, "a1"),
+            ("a", Some("a3"), None, "no complete backup"),
+            ("a", Some("a"), None, "several backups"),
+            ("a", Some("a4"), None, "a4"),
+            ("b", Some("a2"), None, "b has no such backup"),
+            ("d", None, None, "only another cluster"),
+            ("e", None, None, "e has no backup"),
+        ] {
+            let choice = Choice {
+                backup: backup.map(str::to_owned),
+                before: before.map(|it| parse_time(it).unwrap()),
+            };
+            let found =
+                catalog().choose(claim, &choice).map_or_else(|error| error.to_string(), |it| it.id.clone());
+            assert!(found.starts_with(expected), "{claim} {choice:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn only_the_claims_of_one_pod_go_back_to_a_common_moment() {
+        let catalog = catalog();
+        let mut chosen = ["a", "b", "c"].map(|claim| catalog.choose(claim, &Choice::default()).unwrap());
+        catalog.align(&mut chosen);
+        assert_eq!(chosen.map(|it| it.id.as_str()), ["a1", "b1", "c2"]);
+    }
+}

@@ -1,0 +1,198 @@
+//! Runs jobs on nodes ([`litek8s_backup`]), with the repository of the BackupConfig and its Secret.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use k8s_openapi::api::core::v1::{Node, Secret};
+use k8s_openapi::jiff::Timestamp;
+use kube::{Api, Client, ResourceExt};
+use litek8s_backup::{JOBS_PATH, Job, Outcome, Repository, Status, Task};
+use litek8s_client::Selector;
+use litek8s_crds::backup::{BackupConfig, NAME, SECRET_NAMESPACE};
+use litek8s_podspec::local_path::DIRECTORY;
+use litek8s_podspec::peer::{GRANT_PATH, Grant, Purpose, Ticket};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::progress::{Meter, describe};
+use crate::agent::{self, Unsupported};
+
+/// How long a server or a node that is working for the command may stay silent.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many ended jobs of one name are skipped. A node remembers each for an hour.
+const MAX_ATTEMPTS: u32 = 1000;
+
+pub(super) async fn config(client: &Client) -> Result<BackupConfig> {
+    match Api::all(client.clone()).get(NAME).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            bail!("backups are not set up: create the BackupConfig {NAME:?}, as in docs/how-to/backups.md")
+        }
+        result => result.context("failed to read the BackupConfig"),
+    }
+}
+
+/// Repeats a request that may be repeated, until it succeeds or [`SILENCE_TIMEOUT`] has passed.
+pub(super) async fn retry<T, F: Future<Output = Result<T>>>(request: impl Fn() -> F) -> Result<T> {
+    let (deadline, mut has_warned) = (Instant::now() + SILENCE_TIMEOUT, false);
+    loop {
+        match timeout(SILENCE_TIMEOUT, request()).await.context("no answer")? {
+            Err(error) if Instant::now() < deadline => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    eprintln!("warning: {error:#}; retrying for {} s", SILENCE_TIMEOUT.as_secs());
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// One job of one node.
+#[derive(Clone)]
+struct Handle {
+    client: Client,
+    node: String,
+    id: String,
+}
+
+impl Handle {
+    async fn request(&self, action: &str, body: Vec<u8>) -> Result<Status> {
+        let path = format!("{}/{}{action}", JOBS_PATH.trim_start_matches('/'), self.id);
+        match agent::post(&self.client, &self.node, &path, &[], body.into()).await {
+            Ok(answer) => Ok(serde_json::from_slice(&answer.collect_bytes().await?)?),
+            Err(error) if error.is::<Unsupported>() => bail!("its agent is older than 0.3.0: upgrade it"),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn status(&self) -> Result<Status> {
+        self.request("/status", Vec::new()).await
+    }
+}
+
+/// The last job that the command has started.
+#[derive(Clone, Default)]
+pub(super) struct Running(Arc<Mutex<Option<Handle>>>);
+
+impl Running {
+    fn replace(&self, handle: Option<Handle>) -> Option<Handle> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), handle)
+    }
+
+    pub(super) async fn cancel(&self) {
+        let Some(handle) = self.replace(None) else { return };
+        if !matches!(timeout(CANCEL_TIMEOUT, handle.request("/cancel", Vec::new())).await, Ok(Ok(_))) {
+            eprintln!("warning: failed to cancel the job on {}, which goes on", handle.node);
+        }
+    }
+}
+
+pub(super) struct Jobs {
+    pub(super) client: Client,
+    repository: Repository,
+    /// The node on which the leader opens the repository.
+    preferred: String,
+    running: Running,
+}
+
+impl Jobs {
+    pub(super) async fn new(client: Client, running: Running) -> Result<Self> {
+        let BackupConfig { spec, status, .. } = config(&client).await?;
+        let name = format!("the Secret {SECRET_NAMESPACE}/{}", spec.secret_name);
+        let secret = Api::<Secret>::namespaced(client.clone(), SECRET_NAMESPACE).get(&spec.secret_name).await;
+        let data = secret.with_context(|| format!("failed to read {name}"))?.data.unwrap_or_default();
+        let pairs = data.iter().map(|(key, value)| (key, &value.0));
+        let repository = Repository::new(&spec.repository, spec.node.as_deref(), pairs)
+            .with_context(|| format!("correct the BackupConfig or {name}"))?;
+        Ok(Self { client, repository, preferred: status.unwrap_or_default().node, running })
+    }
+
+    /// Runs a task that needs no volume.
+    pub(super) async fn run_anywhere(&self, task: Task, label: &str) -> Result<Outcome> {
+        let (node, name) =
+            (self.choose_node().await?, format!("command-{}", Timestamp::now().as_nanosecond()));
+        self.run(&node, &name, task, label).await.with_context(|| format!("{label} on {node} failed"))
+    }
+
+    /// Waits for the running job of this name, which an earlier command has left, or else for a new one.
+    pub(super) async fn run(&self, node: &str, name: &str, task: Task, label: &str) -> Result<Outcome> {
+        let (handle, mut status) = self.find(node, name).await?;
+        self.running.replace(Some(handle.clone()));
+        if status == Status::Unknown {
+            let mut job = Job::new(self.repository.clone(), task);
+            job.ticket = self.ticket(node).await?;
+            let line = serde_json::to_string(&job)? + "\n";
+            status = retry(|| handle.request("", line.clone().into())).await?;
+        }
+        let mut meter = Meter::new();
+        while let Status::Running(progress) = &status {
+            meter.show(&describe(
+                label,
+                &progress.phase.to_string(),
+                progress.done_bytes,
+                progress.total_bytes,
+            ));
+            status = retry(|| handle.status()).await.context("the job may go on: run this again")?;
+        }
+        self.running.replace(None);
+        if let Status::Failed(failure) = status {
+            return Err(failure.into());
+        }
+        let Status::Succeeded(outcome) = status else { bail!("its agent has restarted: run this again") };
+        Ok(outcome)
+    }
+
+    async fn find(&self, node: &str, name: &str) -> Result<(Handle, Status)> {
+        for attempt in 0..MAX_ATTEMPTS {
+            let handle = Handle {
+                client: self.client.clone(),
+                node: node.to_owned(),
+                id: format!("{name}-{attempt}"),
+            };
+            if let status @ (Status::Unknown | Status::Running(_)) = handle.status().await? {
+                return Ok((handle, status));
+            }
+        }
+        bail!("it was tried {MAX_ATTEMPTS} times within an hour")
+    }
+
+    /// What lets `node` read a folder of another node.
+    async fn ticket(&self, node: &str) -> Result<Option<Ticket>> {
+        let Some(owner) = self.repository.node.as_deref().filter(|owner| *owner != node) else {
+            return Ok(None);
+        };
+        let grant = Grant::new(node, Purpose::ReadRepository { path: self.repository.location.clone() });
+        let answer =
+            agent::post(&self.client, owner, GRANT_PATH, &[], serde_json::to_vec(&grant)?.into()).await;
+        let answer = answer.with_context(|| format!("{owner} does not serve the repository"))?;
+        Ok(Some(serde_json::from_slice(&answer.collect_bytes().await?)?))
+    }
+
+    /// The folder's node, or else any that answers.
+    async fn choose_node(&self) -> Result<String> {
+        if let Some(owner) = &self.repository.node {
+            self.find(owner, "probe").await.with_context(|| {
+                format!(
+                    "the repository is on {owner}; if another node has that folder now, name it with \
+                     `kubectl edit backupconfig {NAME}`"
+                )
+            })?;
+            return Ok(owner.clone());
+        }
+        let mut nodes = litek8s_client::list::<Node>(&self.client, Selector::all())
+            .await
+            .context("failed to list the nodes")?;
+        nodes.retain(|node| node.annotations().contains_key(DIRECTORY));
+        let mut names: Vec<String> = nodes.iter().map(Node::name_any).collect();
+        names.sort_by_key(|name| *name != self.preferred);
+        for name in names {
+            match self.find(&name, "probe").await {
+                Ok(_) => return Ok(name),
+                Err(error) => eprintln!("warning: failed to use {name}: {error:#}"),
+            }
+        }
+        bail!("no node can open the repository: see `litek8s doctor`")
+    }
+}

@@ -1,0 +1,53 @@
+//! `litek8s backup list`.
+
+use anyhow::Result;
+use litek8s_backup::Snapshot;
+use litek8s_daemon::output::{Output, columns, describe_size};
+
+use super::catalog::{Catalog, age, moment};
+use super::jobs::Jobs;
+use crate::bind::Claim;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct List {
+    /// Only the backups of this claim, which need not exist
+    #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
+    claim: Option<Claim>,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl List {
+    pub(super) async fn run(self, jobs: &Jobs) -> Result<()> {
+        let catalog = Catalog::read(jobs).await?;
+        let mut backups = Vec::from_iter(&catalog.backups);
+        if let Some(claim) = &self.claim {
+            let claim = claim.resolve(&jobs.client).await?.to_string();
+            backups.retain(|it| it.tags.claim == claim);
+        } else if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
+            backups.retain(|it| it.tags.claim.starts_with(&format!("{namespace}/")));
+        }
+        backups.sort_by(|a, b| a.tags.claim.cmp(&b.tags.claim));
+        let rows = backups.iter().map(|backup| row(backup, catalog.is_own(backup)));
+        Ok(self
+            .output
+            .format
+            .print(columns(["ID", "CLAIM", "TIME", "AGE", "SIZE", "NODE"], rows), &backups)?)
+    }
+}
+
+fn row(backup: &Snapshot, is_own: bool) -> [String; 6] {
+    let tags = &backup.tags;
+    [
+        format!("{:.8}", backup.id),
+        if tags.server { "(server)".to_owned() } else { tags.claim.clone() },
+        format!("{:.0}", moment(backup)),
+        age(backup),
+        describe_size(tags.bytes),
+        if is_own {
+            tags.node.clone()
+        } else {
+            format!("{} (of the cluster {:.8})", tags.node, tags.cluster)
+        },
+    ]
+}

@@ -1,0 +1,164 @@
+//! Which claims `litek8s backup restore --missing` restores. Data counts as lost only when every node has said that it has
+//! none: a volume may have moved, or its claim been made again, since the snapshot from which the server was restored.
+
+use anyhow::{Context, Result, bail, ensure};
+use futures::future::try_join_all;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
+use kube::{Api, Client, ResourceExt};
+use litek8s_backup::Snapshot;
+use litek8s_client::Selector;
+use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_crds::backup::has_opted_out;
+use litek8s_podspec::local_path::{DIRECTORY, is_restored};
+
+use super::catalog::{Catalog, Choice};
+use super::jobs::retry;
+use super::target::{Placement, Target};
+use crate::agent;
+use crate::bind::Claim;
+use crate::generations::Generations;
+use crate::inventory::{self, Data, Volume};
+
+/// A bound claim whose directory is gone or outdated, or whose Node is gone.
+pub(super) struct Lost<'a> {
+    pub(super) claim: Claim,
+    volume: &'a Volume,
+    has_opted_out: bool,
+    /// The restored entries that some volume has had. Any other one is left by an interrupted restore.
+    used_entries: Vec<String>,
+}
+
+/// All volumes, once every node answers. So only those of a deleted Node are [`Data::Unknown`].
+pub(super) async fn inventory(client: &Client) -> Result<Vec<Volume>> {
+    let read = || async {
+        let nodes = litek8s_client::list::<Node>(client, Selector::all())
+            .await
+            .context("failed to list the nodes")?;
+        let mut reports = Vec::new();
+        for node in nodes.iter().filter(|node| node.annotations().contains_key(DIRECTORY)) {
+            let name = node.name_any();
+            reports.push(async move {
+                inventory::directories(client, &name, UNMEASURED_PATH).await.map(|it| (name, it))
+            });
+        }
+        let reports = try_join_all(reports).await?.into_iter().collect();
+        inventory::from_reports(client, &nodes, reports).await
+    };
+    retry(read).await.context(
+        "a node that does not answer may have newer data. Start it; or `kubectl delete node` it if it is gone for good; \
+         or name the claims instead of --missing",
+    )
+}
+
+/// Those of the namespace of `-n`, and of the node `from`.
+pub(super) async fn find<'a>(
+    client: &Client,
+    all: &'a [Volume],
+    from: Option<&str>,
+) -> Result<Vec<Lost<'a>>> {
+    let (namespace, generations) =
+        (litek8s_cli::Overrides::get().namespace, Generations::read(client).await?);
+    let used_entries =
+        Vec::from_iter(all.iter().filter_map(|it| Some(generations.newest(&it.name)?.path.clone())));
+    let mut lost = Vec::new();
+    for volume in all {
+        let Some(claim) = volume.claim.as_deref().and_then(|claim| Claim::parse(claim).ok()) else {
+            continue;
+        };
+        let is_selected = volume.phase.as_deref() == Some("Bound")
+            && from.is_none_or(|node| node == volume.node)
+            && namespace.as_ref().is_none_or(|namespace| *namespace == claim.namespace);
+        if is_selected && is_gone(client, volume).await? {
+            let object = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace)
+                .get(&claim.name)
+                .await?;
+            let has_opted_out = has_opted_out(object.annotations());
+            lost.push(Lost { claim, volume, has_opted_out, used_entries: used_entries.clone() });
+        }
+    }
+    Ok(lost)
+}
+
+async fn is_gone(client: &Client, volume: &Volume) -> Result<bool> {
+    match volume.data {
+        _ if volume.superseded => Ok(true),
+        Data::Present | Data::Trash => Ok(false),
+        Data::Unused if volume.had_data == Some(false) => Ok(false),
+        Data::Unknown => Ok(true),
+        // A node that was installed anew lists only its default folder.
+        Data::Missing | Data::Unused => {
+            for path in volume.paths() {
+                let found = agent::stat(client, &volume.node, &path.to_string_lossy(), false).await?;
+                if found.is_some_and(|found| found.is_directory) {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        }
+    }
+}
+
+/// Fails if a disk or a node has brought data back while the backups were unpacked.
+pub(super) async fn confirm(client: &Client, targets: &[Target<'_>]) -> Result<()> {
+    let all = inventory(client).await?;
+    let lost = find(client, &all, None).await?;
+    for Target { claim, backup, .. } in targets {
+        let still = lost.iter().find(|it| it.volume.claim.as_ref() == Some(&backup.tags.claim));
+        still
+            .with_context(|| format!("{claim} has its data again, and is unchanged"))?
+            .check_no_survivor(&all)?;
+    }
+    Ok(())
+}
+
+impl Lost<'_> {
+    /// Its backup, unless taking that needs a person's decision.
+    pub(super) fn backup<'a>(
+        &self,
+        all: &[Volume],
+        catalog: &'a Catalog,
+        choice: &Choice,
+    ) -> Result<&'a Snapshot> {
+        self.check_no_survivor(all)?;
+        let claim = &self.claim;
+        let backup = catalog.choose(&claim.to_string(), choice).map_err(|error| {
+            anyhow::anyhow!(
+                "{error}. `litek8s volume rebind {claim} --node NODE --directory DIR --evict` gives it a directory; \
+                 with an empty one the application starts without its data"
+            )
+        })?;
+        let anyway = format!("`litek8s backup restore {claim} --evict` takes its last backup");
+        ensure!(
+            !self.volume.superseded,
+            "{claim} has lost its newest directory, and may have an older one: {anyway}"
+        );
+        ensure!(!self.has_opted_out, "{claim} has opted out of backups: {anyway}");
+        ensure!(
+            backup.tags.volume == self.volume.name,
+            "{claim} had another volume when it was backed up: {anyway}"
+        );
+        Ok(backup)
+    }
+
+    fn check_no_survivor(&self, all: &[Volume]) -> Result<()> {
+        let Self { claim, volume, used_entries, .. } = self;
+        for copy in all.iter().filter(|it| it.phase.is_none() && it.data == Data::Present) {
+            let (node, path) = (&copy.node, copy.path.display().to_string());
+            let is_unused = is_restored(&path) && copy.path != volume.path && !used_entries.contains(&path);
+            // A renamed node has the volume's own path.
+            let is_current = !copy.superseded || (copy.path == volume.path && volume.data == Data::Unknown);
+            if (copy.name == volume.name || copy.claim == volume.claim) && is_current && !is_unused {
+                bail!(
+                    "{node} has data of {claim}: `litek8s volume rebind {claim} --node {node} --directory {path} --evict` \
+                     uses it, and `litek8s backup restore {claim} --node {node} --evict` the backup"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// A volume stays on a node that exists.
+    pub(super) fn placement(&self, flags: &Placement) -> Placement {
+        Placement { node: flags.node.clone().filter(|_| self.volume.data == Data::Unknown), ..flags.clone() }
+    }
+}

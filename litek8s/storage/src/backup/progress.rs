@@ -1,0 +1,51 @@
+//! Progress on standard error: on a terminal in one line that is erased at the end, elsewhere in a line now and then.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use litek8s_backup::Phase;
+use litek8s_daemon::output::{describe_size, printable};
+
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Meter {
+    started: Instant,
+    logged: Instant,
+}
+
+impl Meter {
+    pub(super) fn new() -> Self {
+        Self { started: Instant::now(), logged: Instant::now() }
+    }
+
+    pub(super) fn show(&mut self, text: &str) {
+        let line = format!("[{} s] {}", self.started.elapsed().as_secs(), printable(text));
+        if std::io::stderr().is_terminal() {
+            // Without wrapping (DECAWM), or a long line could not be overwritten.
+            eprint!("\x1b[K\x1b[?7l{line}\x1b[?7h\r");
+        } else if self.logged.elapsed() >= LOG_INTERVAL {
+            eprintln!("{line}");
+            self.logged = Instant::now();
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        if std::io::stderr().is_terminal() {
+            eprint!("\x1b[K");
+        }
+    }
+}
+
+/// As in `shop/db: restoring 1.0 GiB of 2.0 GiB`.
+pub(super) fn describe(label: &str, phase: &str, done: u64, total: u64) -> String {
+    let mut text = label.to_owned();
+    if !phase.is_empty() && phase != Phase::Running.to_string() {
+        text += &format!(": {}", phase.to_lowercase());
+    }
+    if total > 0 {
+        text += &format!(" {} of {}", describe_size(done.min(total)), describe_size(total));
+    }
+    text
+}

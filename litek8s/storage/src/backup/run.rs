@@ -1,0 +1,128 @@
+//! `litek8s backup run`: asks the leader for a run, and follows the BackupConfig's status.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client, ResourceExt};
+use litek8s_crds::backup::{
+    ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, NAME, READY, Task,
+};
+use litek8s_daemon::output::{describe_size, printable};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::jobs;
+use super::progress::{Meter, describe};
+use crate::bind::Claim;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SERVER: &str = "the server";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Run {
+    /// Only these claims and those that share a pod with them, instead of all claims and the server
+    #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
+    claims: Vec<Claim>,
+}
+
+impl Run {
+    pub(super) async fn run(self, client: &Client) -> Result<()> {
+        let mut claims = Vec::new();
+        for claim in &self.claims {
+            claims.push(claim.resolve(client).await?.to_string());
+        }
+        let mut meter = Meter::new();
+        request(client, &claims, &mut meter).await?;
+        let config = loop {
+            sleep(POLL_INTERVAL).await;
+            let config = jobs::retry(|| jobs::config(client)).await?;
+            if config.is_settled() {
+                break config;
+            }
+            meter.show(&activity(&config));
+        };
+        drop(meter);
+        if let Some(ready) = config.condition(READY).filter(|ready| ready.status == "False") {
+            bail!("{}", ready.message);
+        }
+        report(&config.status.unwrap_or_default(), &claims)
+    }
+}
+
+/// Never replaces a request that the leader has yet to take.
+async fn request(client: &Client, claims: &[String], meter: &mut Meter) -> Result<()> {
+    let request = format!("{} {}", Timestamp::now(), claims.join(" "));
+    loop {
+        let config = jobs::config(client).await?;
+        let taken = config.status.as_ref().map(|status| &status.request);
+        if config.annotations().get(ANNOTATION_REQUEST).is_none_or(|earlier| Some(earlier) == taken) {
+            let annotations = json!({ANNOTATION_REQUEST: request.trim_end()});
+            let metadata = json!({"resourceVersion": config.resource_version(), "annotations": annotations});
+            let patch = Patch::Merge(json!({"metadata": metadata}));
+            match Api::<BackupConfig>::all(client.clone()).patch(NAME, &PatchParams::default(), &patch).await
+            {
+                Err(kube::Error::Api(status)) if status.code == 409 => {}
+                result => return result.map(drop).context("failed to request a backup"),
+            }
+        }
+        meter.show("waiting for an earlier request");
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn activity(config: &BackupConfig) -> String {
+    let tasks = config.status.iter().flat_map(|status| {
+        let others = [
+            ("opening the repository", &status.repository),
+            (SERVER, &status.server),
+            ("maintaining the repository", &status.maintenance),
+        ];
+        status.claims.iter().map(|(claim, task)| (claim.as_str(), task)).chain(others)
+    });
+    let running: Vec<String> = tasks
+        .filter_map(|(label, task)| {
+            task.job.as_ref().map(|job| describe(label, &job.phase, job.done_bytes, job.total_bytes))
+        })
+        .collect();
+    if running.is_empty() { "waiting for the leader".to_owned() } else { running.join("; ") }
+}
+
+fn report(status: &BackupConfigStatus, claims: &[String]) -> Result<()> {
+    let tasks: Vec<(&str, Option<&Task>)> = if claims.is_empty() {
+        let all = status.claims.iter().map(|(claim, task)| (claim.as_str(), Some(task)));
+        all.chain([(SERVER, Some(&status.server))]).collect()
+    } else {
+        claims.iter().map(|claim| (claim.as_str(), status.claims.get(claim))).collect()
+    };
+    let mut failed = 0;
+    for (label, task) in &tasks {
+        match outcome(*task) {
+            Ok(text) => println!("{label}: {text}"),
+            Err(error) => {
+                eprintln!("{label}: {}", printable(&error.to_string()));
+                failed += 1;
+            }
+        }
+    }
+    if let Some(failure) = &status.maintenance.failure {
+        eprintln!("warning: failed to maintain the repository: {}", printable(&failure.message));
+    }
+    ensure!(failed == 0, "{failed} of {} backups failed", tasks.len());
+    Ok(())
+}
+
+fn outcome(task: Option<&Task>) -> Result<String> {
+    let task = task.with_context(|| {
+        format!("it is no local claim that a pod has mounted, or has {ANNOTATION_BACKUP}=false")
+    })?;
+    if let Some(failure) = &task.failure {
+        bail!("{}", failure.message);
+    }
+    let Some(backup) = &task.last_backup else { return Ok("nothing to back up yet".to_owned()) };
+    let size = backup.bytes.map(|bytes| format!(", {}", describe_size(bytes))).unwrap_or_default();
+    let frozen =
+        backup.frozen_milliseconds.filter(|time| *time > 0).map(|time| format!(", frozen for {time} ms"));
+    Ok(format!("backup {:.8} of {:.0}{size}{}", backup.snapshot, backup.time.0, frozen.unwrap_or_default()))
+}

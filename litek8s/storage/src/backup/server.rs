@@ -1,0 +1,108 @@
+//! `litek8s backup restore-server`: `litek8s server snapshot restore` with a snapshot from a repository. It runs restic on
+//! this machine, and writes nothing to the repository.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use litek8s_backup::repository::PASSWORD;
+use litek8s_backup::snapshot::SERVER_PATH;
+use litek8s_backup::{Repository, Snapshot};
+use litek8s_cluster::snapshot::{self, lost::Lost};
+use litek8s_daemon::files::{self, Draft};
+use litek8s_daemon::{mounts, text};
+use litek8s_restic::Restic;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+
+use super::catalog::{Catalog, Choice, describe};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RestoreServer {
+    /// As in the BackupConfig; a folder must be on this machine. Further keys of the Secret are read from the environment
+    #[arg(long, value_name = "LOCATION")]
+    repository: String,
+    /// File with the repository's password
+    #[arg(long, value_name = "FILE")]
+    password_file: PathBuf,
+    /// File with the Secret's SNAPSHOT_PASSPHRASE, if it had one, or with the password at the time of the backup
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    choice: Choice,
+    #[command(flatten)]
+    lost: Lost,
+    /// Set the files of the server that is in the directory aside; its node's volumes stay
+    #[arg(long)]
+    replace: bool,
+    /// The data directory of the server, which must not run
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
+    data_dir: PathBuf,
+    /// The name that the server will have; the host's name by default
+    #[arg(long, value_name = "NAME")]
+    node_name: Option<String>,
+}
+
+impl RestoreServer {
+    pub(super) async fn run(self) -> Result<()> {
+        let cancel = CancellationToken::new();
+        let restic = Restic::new(self.repository()?)?.with_cancel(cancel.clone());
+        let _cancel = cancel.drop_guard();
+        let Self { password_file, passphrase_file, choice, lost, replace, data_dir, node_name, .. } = self;
+        mounts::wait(&data_dir).await;
+        let directory = data_dir.clone();
+        let download = spawn_blocking(move || download(&restic, &choice, &directory)).await??;
+        let (file, passphrase_file) = (download.path().to_owned(), passphrase_file.unwrap_or(password_file));
+        snapshot::restore_with(
+            snapshot::Restore { file, passphrase_file, data_dir, node_name },
+            replace,
+            lost,
+        )
+        .await
+    }
+
+    fn repository(&self) -> Result<Repository> {
+        let password = text::read(&self.password_file)
+            .with_context(|| format!("failed to read the password in {}", self.password_file.display()))?;
+        let location = if self.repository.contains(':') {
+            self.repository.clone()
+        } else {
+            std::path::absolute(&self.repository)?.display().to_string()
+        };
+        let variables =
+            std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_vec())));
+        Repository::new(&location, None, variables.chain([(PASSWORD.to_owned(), password.into_bytes())]))
+            .context("check --repository, --password-file and the environment's variables")
+    }
+}
+
+/// The snapshot, in a file that is removed when the result is dropped. Blocks.
+fn download(restic: &Restic, choice: &Choice, directory: &Path) -> Result<Draft> {
+    let catalog = Catalog::new(restic.snapshots()?, None);
+    let backup = choose(&catalog, choice)?;
+    eprintln!("the server gets {}", describe(backup));
+    let draft = files::private_directory(directory)
+        .and_then(|()| Draft::create(&directory.join("backup.snap"), files::PRIVATE_FILE))
+        .with_context(|| format!("failed to write to {}", directory.display()))?;
+    restic
+        .dump(&backup.id, SERVER_PATH, File::create(draft.path())?)
+        .context("failed to read that backup; --before takes an earlier one")?;
+    Ok(draft)
+}
+
+fn choose<'a>(catalog: &'a Catalog, choice: &Choice) -> Result<&'a Snapshot> {
+    let servers = catalog.candidates(choice)?.into_iter().filter(|it| it.tags.server);
+    let newest: BTreeMap<&str, &Snapshot> = servers.map(|it| (it.tags.cluster.as_str(), it)).collect();
+    let each = newest.values().map(|it| format!("{}, from {}", describe(it), it.tags.node));
+    ensure!(
+        newest.len() < 2,
+        "the repository has several clusters; give --backup with one of: {}",
+        Vec::from_iter(each).join("; ")
+    );
+    newest
+        .into_values()
+        .next()
+        .context("the repository has no such backup of a server: see `restic snapshots --tag server`")
+}
