@@ -21,11 +21,11 @@ ARROWS = {
     "promql": set(),
     "web": {"podspec", "doctor", "controllers", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"}
-    | {"attach", "backups", "oidc"},
+    | {"attach", "backup-controller", "oidc"},
     "api-vip": {"cluster", "kernel", "daemon"},
     "oidc": {"cel", "machinery", "daemon"},
     "attach": {"store", "podspec"},
-    "backups": {"store", "machinery", "podspec", "crds", "reconcile"},
+    "backup-controller": {"backup", "store", "machinery", "podspec", "crds", "reconcile"},
     "cel": {"machinery", "quantity"},
     "cluster": {"client", "raft", "store", "machinery", "daemon"},
     "workloads": {"store", "machinery", "liveness", "podspec", "reconcile"},
@@ -85,7 +85,8 @@ for crate in ("client", "controllers", "lab", "migrate", "policy-compiler", "wor
     ARROWS[crate].add("codec")
 # What would bring a clock, a file, a socket or an executor into code that only decides.
 PURE = {"codec", "store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"attach", "backup", "backups", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
+PURE |= {"backup", "backup-controller"}
+PURE |= {"attach", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
 IMPURE = {"tokio", "hyper", "hyper-util", "kube", "reqwest", "rtnetlink", "nix", "libc", "rand", "getrandom", "openraft"}
 # Crates only one of ours may name.
 OWNERS = {

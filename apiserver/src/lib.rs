@@ -12,6 +12,7 @@ pub mod authentication;
 mod authority;
 pub mod authorization;
 mod backends;
+mod backups;
 pub mod bootstrap;
 mod certificates;
 mod coalescing;

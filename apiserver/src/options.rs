@@ -171,6 +171,9 @@ pub struct ControllerOptions {
     /// Whether the caller runs nothing of the operator suite on the leader. It is stored with the cluster's settings.
     #[arg(skip)]
     pub disable_suite: bool,
+    /// Whether the leader defines the kind BackupConfig and acts on it. `litek8s apiserver` always does.
+    #[arg(skip)]
+    pub backups: bool,
     /// Which settings of the cluster were on the command line; by default those that differ from their defaults.
     #[arg(skip)]
     pub given: GivenFlags,
@@ -191,6 +194,7 @@ impl Default for ControllerOptions {
             horizontal_pod_autoscaler_sync_period: Duration::from_secs(15),
             horizontal_pod_autoscaler_downscale_stabilization: Duration::from_secs(300),
             disable_suite: false,
+            backups: false,
             given: GivenFlags::default(),
         }
     }

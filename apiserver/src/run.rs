@@ -183,6 +183,7 @@ impl Server {
         let issuer = open_issuer(&identities.directory().join("service-account.key"))?;
         let metrics = ApiMetrics::default();
         metrics.observe(replica.clone());
+        crate::backups::observe(&metrics.registry, replica.clone());
         let audit = match options.audit() {
             Some(settings) => Audit::open(&settings, metrics.clone())?,
             None => Audit::default(),

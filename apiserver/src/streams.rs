@@ -115,6 +115,12 @@ pub(crate) async fn get_from_node(api: &Api, node: &str, target: &str) -> Result
     Ok(nodes::send(api, node, request).await?.into_body())
 }
 
+/// Posts to a path of a node's agent. The errors are those of [`get_from_node`].
+pub(crate) async fn post_to_agent(api: &Api, node: &str, path: &str, body: Body) -> Result<Body, Failure> {
+    let request = http::Request::post(format!("http://{node}{path}")).body(body).map_err(Status::internal)?;
+    Ok(nodes::send(api, node, request).await?.into_body())
+}
+
 /// Whether a node runs an upstream kubelet.
 pub(crate) fn has_kubelet(api: &Api, node: &str) -> bool {
     proxy::kubelet::Kubelet::of(api, node).is_some()

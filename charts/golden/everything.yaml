@@ -1472,6 +1472,39 @@ spec:
           for: 5m
           labels:
             severity: warning
+        -
+          alert: ClaimWithoutBackup
+          annotations:
+            description: Its data is on one disk. litek8s doctor says why; the annotation litek8s.dev/backup=false
+              accepts that.
+            summary: The claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has
+              no backup
+          expr: max by (namespace, persistentvolumeclaim) (litek8s_backup_claim_last_success_timestamp_seconds)
+            == 0
+          for: 26h
+          labels:
+            severity: warning
+        -
+          alert: ClaimBackupOverdue
+          annotations:
+            description: Its last good backup is of {{ $value | humanizeTimestamp }}. litek8s
+              doctor says why.
+            summary: The claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has
+              missed a whole period of backups
+          expr: (max by (namespace, persistentvolumeclaim) (litek8s_backup_claim_last_success_timestamp_seconds)
+            > 0) < scalar(max(litek8s_backup_overdue_before_timestamp_seconds)) - 600
+          for: 15m
+          labels:
+            severity: critical
+        -
+          alert: BackupFailing
+          annotations:
+            description: kubectl describe backupconfig gives the cause.
+            summary: The condition {{ $labels.condition }} of the BackupConfig is false
+          expr: max by (condition) (litek8s_backup_condition{status="False"}) > 0
+          for: 1h
+          labels:
+            severity: warning
 ---
 # Source: litek8s/templates/agent-policy.yaml
 # All agents share one ServiceAccount, and each token names its node. A compromised node can write only its own objects.

@@ -103,6 +103,7 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
     options.tls_san.push(format!("kubernetes.default.svc.{}", node.components.dns.cluster_domain));
     (built_in.given, built_in.disable_suite) = (given, !arguments.controllers);
+    built_in.backups = true;
     let builder = Server::builder(options)
         .controllers(built_in)
         .default_snapshots(!arguments.disable_snapshots)

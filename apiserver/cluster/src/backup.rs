@@ -15,16 +15,19 @@ pub(crate) mod sealed;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
 use std::num::NonZeroU32;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use aws_lc_rs::{pbkdf2, rand};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use litek8s_daemon::files::{Draft, PRIVATE_FILE};
 use litek8s_raft::{Opened, Replica};
 use serde::{Deserialize, Serialize};
 
+use crate::passphrase::Passphrase;
 use crate::shared::Shared;
 use sealed::{Key, Opening, Sealing};
 
@@ -53,6 +56,37 @@ pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read 
     Ok(Box::new(Cursor::new(head(shared)?).chain(snapshot)))
 }
 
+/// Writes a backup into an unlinked file of the data directory, and verifies its checksum. Returns the file, at its
+/// beginning, and its length.
+///
+/// # Errors
+/// Without a quorum, and when the file would take space that the store needs.
+pub async fn temporary(replica: &Replica, shared: &Shared, passphrase: &[u8]) -> anyhow::Result<(File, u64)> {
+    let passphrase = Passphrase::normalize(passphrase).context("read the passphrase")?;
+    let has_room = replica.disk_status().headroom.is_none_or(|bytes| bytes > replica.snapshot_size());
+    ensure!(has_room, "the disk of {} is nearly full: free space", shared.data_dir.display());
+    let mut content = content(replica, shared).await.map_err(anyhow::Error::msg)?;
+    let (head, directory) = (new_header()?, shared.data_dir.clone());
+    let write = move || {
+        let path = directory.join(format!("backup-{}", BASE64_URL_SAFE_NO_PAD.encode(&head[12..])));
+        let mut file =
+            File::options().read(true).write(true).create_new(true).mode(PRIVATE_FILE).open(&path)?;
+        std::fs::remove_file(&path)?;
+        let key = key(&head, &passphrase)?;
+        file.write_all(&head)?;
+        let mut sealing = Sealing::new(&file, key.clone());
+        io::copy(&mut content, &mut sealing)?;
+        sealing.finish()?.rewind()?;
+        litek8s_raft::check(Box::new(parts(file.try_clone()?, &key)?.1))?;
+        file.rewind()?;
+        let length = file.metadata()?.len();
+        anyhow::Ok((file, length))
+    };
+    tokio::task::spawn_blocking(write)
+        .await?
+        .with_context(|| format!("write in {}", shared.data_dir.display()))
+}
+
 /// The first line of the content.
 pub(crate) fn head(shared: &Shared) -> Result<Vec<u8>, String> {
     let mut head = serde_json::to_vec(&Head { files: shared.read()? }).map_err(|error| error.to_string())?;
@@ -69,10 +103,7 @@ pub struct Saving {
 impl Saving {
     /// Starts a backup that will be at `path`.
     pub fn begin(path: &Path, passphrase: &str) -> anyhow::Result<Self> {
-        let mut head = [0; HEADER];
-        head[..8].copy_from_slice(MAGIC);
-        head[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        rand::fill(&mut head[12..]).ok().context("the system has no randomness to give")?;
+        let head = new_header()?;
         let key = key(&head, passphrase)?;
         let begin = || {
             let mut file = Draft::create(path, PRIVATE_FILE)?;
@@ -130,26 +161,34 @@ impl Backup {
     }
 
     fn of(path: &Path, key: Key) -> io::Result<Self> {
-        let (head, _) = parts(path, &key)?;
+        let (head, _) = parts(File::open(path)?, &key)?;
         let Head { files } = serde_json::from_slice(&head)?;
         Ok(Self { path: path.to_owned(), key, files })
     }
 
     /// Opens the snapshot of the store, from its beginning.
     pub fn snapshot(&self) -> Opened {
-        let (_, snapshot) = parts(&self.path, &self.key)?;
+        let (_, snapshot) = parts(File::open(&self.path)?, &self.key)?;
         Ok(Box::new(snapshot))
     }
 }
 
 /// The line of JSON, and a reader of what follows it.
-fn parts(path: &Path, key: &Key) -> io::Result<(Vec<u8>, impl Read + Send + use<>)> {
-    let mut file = File::open(path)?;
+fn parts(mut file: File, key: &Key) -> io::Result<(Vec<u8>, impl Read + Send + use<>)> {
     file.read_exact(&mut [0; HEADER])?;
     let mut content = BufReader::new(Opening::new(file, key.clone()));
     let mut head = Vec::new();
     content.read_until(b'\n', &mut head)?;
     Ok((head, content))
+}
+
+/// A header with a new salt.
+fn new_header() -> anyhow::Result<[u8; HEADER]> {
+    let mut head = [0; HEADER];
+    head[..8].copy_from_slice(MAGIC);
+    head[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    rand::fill(&mut head[12..]).ok().context("the system has no randomness to give")?;
+    Ok(head)
 }
 
 /// Derives the key of a file from the passphrase and the salt in the file's header.

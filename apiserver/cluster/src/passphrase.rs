@@ -52,6 +52,11 @@ impl Passphrase {
         Ok(Self { path: path.to_owned(), normal, verbatim })
     }
 
+    /// The text to encrypt with, so that a file with these bytes opens the backup. It may be of any length.
+    pub(crate) fn normalize(bytes: &[u8]) -> std::io::Result<String> {
+        Ok(Self::of(Path::new(""), bytes)?.normal)
+    }
+
     /// The text to encrypt a new backup with.
     pub(crate) fn for_sealing(&self) -> anyhow::Result<&str> {
         let path = self.path.display();

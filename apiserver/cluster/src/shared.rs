@@ -31,7 +31,7 @@ pub const AGENT_TOKEN: &str = "agent-token";
 /// These files on this server.
 #[derive(Debug, Default)]
 pub struct Shared {
-    data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     paths: BTreeMap<&'static str, PathBuf>,
     key: OnceLock<ClusterKey>,
     /// The permanent join tokens, as the files have them.

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use crate::api::Api;
 use crate::authentication::InProcess;
 use crate::health::Health;
-use crate::{aggregation, authorization, bootstrap, leader, scheduler, servers};
+use crate::{aggregation, authorization, backups, bootstrap, leader, scheduler, servers};
 
 /// Delay before the initial objects are tried again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -130,6 +130,7 @@ const PARTS: &[(&str, Part)] = &[
     }),
     ("built-in-controllers", |t| Box::pin(leader::run(t.api, t.term, t.over))),
     ("scheduler", |t| Box::pin(scheduler::run(t.api, t.scheduling, t.term, t.over))),
+    ("backups", |t| Box::pin(backups::run(t.api, t.term, t.over))),
     ("servers", |t| Box::pin(servers::publish(t.api, t.term, t.over))),
     ("members", |t| Box::pin(servers::converge(t.api, t.term, t.over))),
     ("aggregation", |t| Box::pin(aggregation::look_after(t.api, t.term, t.over))),

@@ -157,3 +157,26 @@ rules:
     annotations:
       summary: Two nodes have the same WireGuard key or pod network
       description: "The younger one is left out; the condition litek8s.dev/MeshConflict of its Node names the other."
+  - alert: ClaimWithoutBackup
+    expr: max by (namespace, persistentvolumeclaim) (litek8s_backup_claim_last_success_timestamp_seconds) == 0
+    for: 26h
+    labels: {severity: warning}
+    annotations:
+      summary: The claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has no backup
+      description: "Its data is on one disk. litek8s doctor says why; the annotation litek8s.dev/backup=false accepts that."
+  - alert: ClaimBackupOverdue
+    expr: >-
+      (max by (namespace, persistentvolumeclaim) (litek8s_backup_claim_last_success_timestamp_seconds) > 0)
+      < scalar(max(litek8s_backup_overdue_before_timestamp_seconds)) - 600
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: The claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has missed a whole period of backups
+      description: "Its last good backup is of {{ $value | humanizeTimestamp }}. litek8s doctor says why."
+  - alert: BackupFailing
+    expr: max by (condition) (litek8s_backup_condition{status="False"}) > 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: The condition {{ $labels.condition }} of the BackupConfig is false
+      description: "kubectl describe backupconfig gives the cause."

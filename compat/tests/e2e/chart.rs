@@ -206,7 +206,8 @@ async fn the_chart_serves_the_sample_through_upgrade_and_rollback_and_leaves_cle
     let left = kubectl.ok(&["-n", NAMESPACE, "get", kinds, "-o", "name"])?;
     ensure!(!left.contains("suite-litek8s"), "left behind: {left}");
     let definitions = kubectl.ok(&["get", "crd", "-o", "name"])?;
-    ensure!(definitions.lines().count() == DEFINITIONS, "{definitions}");
+    let of_chart = definitions.lines().filter(|line| !line.ends_with("/backupconfigs.litek8s.dev"));
+    ensure!(of_chart.count() == DEFINITIONS, "{definitions}");
     ensure!(cluster.vips()?.len() == ADDRESSES.len(), "the objects went with the release");
 
     // A new installation adopts the custom resources that the uninstallation kept.
@@ -253,7 +254,8 @@ async fn the_second_of_two_controllers_takes_over() -> Result<()> {
 }
 
 /// Metrics of API servers, of the load balancer, the mesh and policy: the chart's default installation exposes none of them.
-const ELSEWHERE: [&str; 14] = [
+const ELSEWHERE: [&str; 15] = [
+    "backup_",
     "api_vip_",
     "agent_bgp_",
     "gateway_clients",

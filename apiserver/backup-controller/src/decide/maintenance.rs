@@ -1,0 +1,81 @@
+//! The three jobs that end a run: check, list, and forget what has expired. Nothing is removed from a repository that has
+//! not just passed the check, since its old backups may be the only whole ones.
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use litek8s_backup::{Outcome, Reason, Task};
+use litek8s_crds::backup::Job;
+
+use super::{Part, Pass};
+use crate::cause::{Cause, INTERRUPTED, NODE_UNREACHABLE};
+use crate::retention::Retention;
+
+const CHECKING: &str = "Checking";
+const LISTING: &str = "Listing";
+const PRUNING: &str = "Pruning";
+/// A folder's data is read in so many parts. It is a prime, so that runs every few days reach all of them too.
+const DATA_SUBSETS: i64 = 29;
+/// The most snapshots that one run forgets; they are arguments of one command.
+const MAX_FORGOTTEN: usize = 5000;
+/// After so many attempts, about two days, a first upload no longer puts off pruning.
+const MAX_RESUMES: u32 = 50;
+
+impl Pass<'_> {
+    /// The first check of a day also reads a part of a folder's data. That part follows from the last check that passed,
+    /// so a damaged one is read until it is repaired. Reading other repositories may cost money.
+    pub(super) fn start_maintenance(&mut self, node: &str) {
+        let day = |time: Timestamp| time.as_second() / 86_400;
+        let passed = self.status.last_check_time.as_ref().map(|time| day(time.0));
+        let is_folder = self.settings.as_ref().is_ok_and(|settings| settings.repository.is_folder());
+        let read_data = passed.filter(|passed| is_folder && *passed != day(self.now));
+        let read_data =
+            read_data.map(|passed| format!("{}/{DATA_SUBSETS}", passed.rem_euclid(DATA_SUBSETS) + 1));
+        self.start(&[Part::Maintenance], node, CHECKING, Task::Check { read_data });
+    }
+
+    pub(super) fn continue_maintenance(&mut self, ended: &Job, outcome: &Outcome) {
+        // A request that has come meanwhile gets a maintenance of its own.
+        let was_pending = self.status.maintenance.pending;
+        match ended.phase.as_str() {
+            CHECKING => {
+                self.status.last_check_time = Some(Time(self.now));
+                self.start(&[Part::Maintenance], &ended.node, LISTING, Task::Open { init: false });
+            }
+            LISTING => self.forget_expired(&ended.node, outcome),
+            _ => self.status.maintenance.failure = None,
+        }
+        self.status.maintenance.pending |= was_pending;
+    }
+
+    fn forget_expired(&mut self, node: &str, listing: &Outcome) {
+        let settings =
+            self.settings.as_ref().ok().filter(|_| listing.repository_id == self.status.repository_id);
+        let Some(settings) = settings else {
+            let cause =
+                Cause::new(Reason::Failed, "the repository or its settings have changed during the run");
+            return self.failed(&Part::Maintenance, cause);
+        };
+        let snapshots = self.own_snapshots(listing);
+        self.follow_listing(&snapshots, true);
+        let keep = self.config.spec.keep;
+        let mut ids =
+            Retention { keep, zone: &settings.zone, status: &self.status, now: self.now }.expired(&snapshots);
+        ids.truncate(MAX_FORGOTTEN);
+        let is_full =
+            self.status.tasks().filter_map(|it| it.failure.as_ref()).any(|it| Cause::of(it).is(Reason::Full));
+        // After a failure, snapshots may have been forgotten and their data not pruned.
+        if !ids.is_empty() || is_full || self.status.maintenance.failure.is_some() {
+            let prune = is_full || !self.has_upload_to_resume();
+            self.start(&[Part::Maintenance], node, PRUNING, Task::Forget { ids, prune });
+        }
+    }
+
+    /// Whether a claim's first backup has broken off. Pruning would discard all that it has uploaded.
+    fn has_upload_to_resume(&self) -> bool {
+        let first = self.status.claims.values().filter(|task| task.last_backup.is_none());
+        let failures = first.filter_map(|task| task.failure.as_ref()).filter(|it| it.attempts < MAX_RESUMES);
+        failures
+            .map(Cause::of)
+            .any(|it| it.is(Reason::Unreachable) || it.is(INTERRUPTED) || it.is(NODE_UNREACHABLE))
+    }
+}

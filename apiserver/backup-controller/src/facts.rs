@@ -1,0 +1,109 @@
+//! Reads the BackupConfig, the claims and the nodes from the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use litek8s_crds::backup::{self, BackupConfig};
+use litek8s_podspec::local_path::inventory::{Generation, Inventory};
+use litek8s_podspec::local_path::{CREATED, transfer};
+use litek8s_store::{GroupResource, Object, ObjectKey, View};
+use serde::Deserialize;
+use serde_json::Value;
+
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+
+/// The key of the one BackupConfig.
+pub fn config_key() -> ObjectKey {
+    ObjectKey::new(GroupResource::new("litek8s.dev", "backupconfigs"), "", backup::NAME)
+}
+
+/// The BackupConfig, unless it is being deleted. A status that cannot be read counts as none.
+pub fn read_config(view: &View) -> Option<BackupConfig> {
+    let mut object = json(view.get(&config_key()).filter(|object| !object.meta.is_terminating())?);
+    let status = object.as_object_mut()?.remove("status").and_then(|it| serde_json::from_value(it).ok());
+    Some(BackupConfig { status, ..serde_json::from_value(object).ok()? })
+}
+
+pub(crate) fn core_key(plural: &str, namespace: &str, name: &str) -> ObjectKey {
+    ObjectKey::new(GroupResource::new("", plural), namespace, name)
+}
+
+pub(crate) fn json(object: &Object) -> Value {
+    serde_json::from_slice(&object.json).unwrap_or_default()
+}
+
+fn annotations(object: &Value) -> BTreeMap<String, String> {
+    Deserialize::deserialize(&object["metadata"]["annotations"]).unwrap_or_default()
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A claim to back up.
+pub(crate) struct Claim {
+    pub(crate) volume: String,
+    pub(crate) copy: Generation,
+    /// Whether a move or a restore is about to give it another directory.
+    pub(crate) is_moving: bool,
+}
+
+/// By `NAMESPACE/NAME`: the claims of `local-path` that can have lasting data, and have not opted out.
+pub(crate) fn claims(view: &View) -> BTreeMap<String, Claim> {
+    let all = view.list(&GroupResource::new("", "persistentvolumeclaims"), None);
+    all.filter_map(|it| Some((format!("{}/{}", it.key.namespace, it.key.name), claim(view, it)?))).collect()
+}
+
+fn claim(view: &View, object: &Object) -> Option<Claim> {
+    let claim = json(object);
+    let name = claim["spec"]["volumeName"].as_str()?;
+    let volume = json(view.get(&core_key("persistentvolumes", "", name))?);
+    let marks = annotations(&volume);
+    let is_excluded = backup::has_opted_out(&annotations(&claim))
+        || object.meta.controller().is_some_and(|owner| owner.kind == "Pod")
+        || volume["spec"]["claimRef"]["uid"] != object.meta.uid.as_str()
+        || marks.get(CREATED).is_some_and(|created| created == "false");
+    let copy = Generation::of(&marks, volume["spec"]["local"]["path"].as_str()?).filter(|_| !is_excluded)?;
+    Some(Claim { volume: name.to_owned(), copy, is_moving: marks.contains_key(transfer::TARGET) })
+}
+
+/// `claim`, the eligible claims that share a pod with it, those that share a pod with these, and so on.
+pub(crate) fn group_of(view: &View, claim: &str, is_eligible: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    let (namespace, _) = claim.split_once('/').unwrap_or_default();
+    let claims_of = |pod: Value| -> BTreeSet<String> {
+        let volumes = items(&pod["spec"]["volumes"]);
+        let names = volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+        names.map(|name| format!("{namespace}/{name}")).filter(|claim| is_eligible(claim)).collect()
+    };
+    let pods = view.list(&GroupResource::new("", "pods"), Some(namespace)).map(|pod| json(pod));
+    let live = pods.filter(|pod| !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")));
+    let mut sets: Vec<_> = live.map(claims_of).filter(|claims| claims.len() > 1).collect();
+    let mut group = BTreeSet::from([claim.to_owned()]);
+    while let Some(at) = sets.iter().position(|claims| !claims.is_disjoint(&group)) {
+        group.extend(sets.swap_remove(at));
+    }
+    group
+}
+
+pub(crate) struct Node {
+    pub(crate) is_ready: bool,
+    pub(crate) is_server: bool,
+    pub(crate) inventory: Inventory,
+}
+
+pub(crate) fn nodes(view: &View) -> BTreeMap<String, Node> {
+    let read = |object: &Object| {
+        let node = json(object);
+        Node {
+            is_ready: items(&node["status"]["conditions"])
+                .any(|it| it["type"] == "Ready" && it["status"] == "True"),
+            is_server: object.meta.labels.contains_key(CONTROL_PLANE),
+            inventory: Inventory::of(&annotations(&node)),
+        }
+    };
+    view.list(&GroupResource::new("", "nodes"), None).map(|it| (it.key.name.to_string(), read(it))).collect()
+}
+
+/// What tells this cluster's snapshots from those of others. It outlasts a restore.
+pub(crate) fn cluster_id(view: &View) -> Option<String> {
+    Some(view.get(&core_key("namespaces", "", "kube-system"))?.meta.uid.clone())
+}

@@ -1,0 +1,69 @@
+//! Which snapshots have expired. The policy is that of `restic forget`, for each volume of each claim by itself. It counts
+//! periods that have a backup, so the backups of a claim that fails or is gone never age out.
+
+use std::collections::BTreeMap;
+
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use litek8s_backup::Snapshot;
+use litek8s_crds::backup::{BackupConfigStatus, Keep};
+
+/// A snapshot that is further ahead of the leader's clock is kept, and displaces no other.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
+
+pub(crate) struct Retention<'a> {
+    pub(crate) keep: Keep,
+    pub(crate) zone: &'a TimeZone,
+    pub(crate) status: &'a BackupConfigStatus,
+    pub(crate) now: Timestamp,
+}
+
+impl Retention<'_> {
+    /// The IDs to forget, of this cluster's snapshots with the oldest first.
+    pub(crate) fn expired(&self, snapshots: &[&Snapshot]) -> Vec<String> {
+        let mut series = BTreeMap::<_, Vec<&Snapshot>>::new();
+        for snapshot in
+            snapshots.iter().rev().filter(|it| it.time.0.duration_since(self.now) <= MAX_CLOCK_SKEW)
+        {
+            let tags = &snapshot.tags;
+            series.entry((tags.complete, &tags.claim, &tags.volume)).or_default().push(snapshot);
+        }
+        let mut expired = Vec::new();
+        for ((is_complete, claim, volume), newest_first) in series {
+            if is_complete {
+                expired.extend(self.beyond_policy(newest_first));
+            } else {
+                // The newest partial one is the parent of the claim's next backup.
+                let has_next = self.status.claims.get(claim).is_some_and(|task| task.volume == *volume);
+                expired.extend(newest_first.into_iter().skip(usize::from(has_next)));
+            }
+        }
+        // A node whose clock is behind makes its last backup look like an old one.
+        for last in self.status.tasks().filter_map(|task| task.last_backup.as_ref()) {
+            expired.retain(|snapshot| !snapshot.id.starts_with(&last.snapshot));
+        }
+        expired.into_iter().map(|snapshot| snapshot.id.clone()).collect()
+    }
+
+    fn beyond_policy<'s>(&self, mut newest_first: Vec<&'s Snapshot>) -> Vec<&'s Snapshot> {
+        let Keep { mut last, hourly, daily, weekly, monthly, yearly, .. } = self.keep;
+        if self.keep == Keep::default() {
+            return Vec::new();
+        }
+        let rules = [(hourly, "%F %H"), (daily, "%F"), (weekly, "%G %V"), (monthly, "%Y %m"), (yearly, "%Y")];
+        let mut rules = rules.map(|(left, format)| (left, format, String::new()));
+        newest_first.retain(|snapshot| {
+            let time = self.zone.to_datetime(snapshot.time.0);
+            let mut is_kept = last > 0;
+            last = last.saturating_sub(1);
+            for (left, format, previous) in &mut rules {
+                let period = time.strftime(*format).to_string();
+                if *left > 0 && period != *previous {
+                    (*left, *previous, is_kept) = (*left - 1, period, true);
+                }
+            }
+            !is_kept
+        });
+        newest_first
+    }
+}

@@ -1,0 +1,50 @@
+//! What the metrics say about backups, also in a cluster that has no BackupConfig.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use litek8s_crds::backup::Task;
+use litek8s_store::View;
+
+use crate::{facts, settings};
+
+/// The state of backups at one revision.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    /// By `NAMESPACE/NAME`: the last backup of each claim that should have one.
+    pub claims: BTreeMap<String, Option<Timestamp>>,
+    /// That of the server.
+    pub server: Option<Timestamp>,
+    /// The scheduled time before the latest. A backup that is older has missed a whole period.
+    pub overdue_before: Option<Timestamp>,
+    /// Those of the BackupConfig.
+    pub conditions: Vec<Condition>,
+}
+
+impl Summary {
+    /// Reads it from the store.
+    pub fn of(view: &View, now: Timestamp) -> Self {
+        let config = facts::read_config(view);
+        let overdue_before = config.as_ref().and_then(|config| {
+            let (schedule, _) = settings::schedule(&config.spec, now).ok()?;
+            let created = config.metadata.creation_timestamp.as_ref()?.0;
+            let (latest, _) = schedule.latest(created, now)?;
+            let earlier = schedule.latest(created, latest.checked_sub(SignedDuration::from_secs(1)).ok()?);
+            earlier.map(|(time, _)| time)
+        });
+        let status = config.and_then(|config| config.status).unwrap_or_default();
+        let last = |task: &Task| task.last_backup.as_ref().map(|backup| backup.time.0);
+        let claims = facts::claims(view).into_iter().map(|(name, claim)| {
+            let time = status.claims.get(&name).filter(|task| task.volume == claim.volume).and_then(last);
+            (name, time)
+        });
+        Self {
+            claims: claims.collect(),
+            server: last(&status.server),
+            overdue_before,
+            conditions: status.conditions,
+        }
+    }
+}

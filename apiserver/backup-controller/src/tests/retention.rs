@@ -1,0 +1,90 @@
+//! What is removed from the repository, and what never is.
+
+use super::*;
+
+fn keeping(keep: Value) -> World {
+    let mut world = World::backed_up();
+    world.spec(json!({"keep": keep}));
+    world
+}
+
+#[test]
+fn the_newest_backup_of_each_period_is_kept() {
+    let mut world = keeping(json!({"last": 1, "daily": 2, "weekly": 3, "monthly": 2}));
+    for _ in 0..45 {
+        world.next_day();
+    }
+    // The 5th and the 12th are Sundays.
+    let expected = ["06-30", "07-05", "07-12", "07-15", "07-16"];
+    assert_eq!(["db", ""].map(|volume| world.days(volume, true)), [expected; 2]);
+    assert_eq!(world.days("db", false), ["07-16"]);
+}
+
+#[test]
+fn an_empty_policy_keeps_everything() {
+    let mut world = keeping(json!({"last": 0}));
+    world.next_day();
+    assert_eq!(world.days("db", true), ["06-01", "06-02"]);
+}
+
+#[test]
+fn backups_outlast_a_lost_directory_and_a_claim_that_is_made_again() {
+    let mut world = keeping(json!({"daily": 1}));
+    world.fail("files", Reason::VolumeUnavailable);
+    world.add_claim("db", "empty", "a");
+    assert_eq!(count(&world.run("1m"), "empty"), 0);
+    assert_eq!(world.status().claims["app/db"].last_backup, None);
+    for _ in 0..3 {
+        world.next_day();
+    }
+    assert_eq!(["db", "files", "empty"].map(|it| world.days(it, true)), [["06-01"], ["06-01"], ["06-04"]]);
+    assert!(world.days("db", false).is_empty());
+}
+
+#[test]
+fn another_clusters_snapshots_are_neither_removed_nor_counted() {
+    let mut world = keeping(json!({"last": 1}));
+    for snapshot in world.repository.iter_mut().flatten() {
+        snapshot.tags.cluster = "theirs".to_owned();
+    }
+    let theirs = world.repository.clone().unwrap();
+    world.fail("files", Reason::VolumeUnavailable);
+    world.next_day();
+    world.next_day();
+    assert!(world.repository.as_ref().unwrap().starts_with(&theirs));
+    assert_eq!(world.status().claims["app/files"].last_backup, None);
+}
+
+#[test]
+fn a_wrong_clock_does_not_cost_the_last_backup() {
+    for skew in ["5m", "9600h"] {
+        let mut world = keeping(json!({"last": 1}));
+        for snapshot in world.repository.iter_mut().flatten() {
+            snapshot.time.0 += span(skew);
+        }
+        world.request("1");
+        world.run("1m");
+        assert_eq!(world.days("db", true).len(), 2, "{skew}");
+    }
+}
+
+#[test]
+fn nothing_is_removed_from_a_damaged_repository() {
+    let mut world = keeping(json!({"last": 1}));
+    world.fail("check", Reason::Damaged);
+    let mut checks = [world.next_day(), world.next_day()].concat();
+    assert_eq!(world.days("db", true), ["06-01", "06-02", "06-03"]);
+    checks.retain(|line| line.contains("check"));
+    checks.dedup();
+    assert!(checks.len() == 1 && checks[0].ends_with("/29"), "the same part is read again: {checks:?}");
+}
+
+#[test]
+fn pruning_waits_for_a_first_upload_unless_the_repository_is_full() {
+    for (reason, prunes) in [(Reason::Unreachable, 0), (Reason::Full, 1)] {
+        let mut world = World::backed_up();
+        world.add_claim("photos", "photos", "b");
+        world.fail("photos", reason);
+        assert_eq!(count(&world.next_day(), "prune"), prunes);
+    }
+}

@@ -1,0 +1,101 @@
+//! The requests to agents that start, poll and cancel one job.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use http_body_util::{BodyExt, Limited};
+use litek8s_backup::{JOBS_PATH, Reason, Status, Task};
+use litek8s_backup_controller::{Cause, Start};
+use litek8s_cluster::backup::temporary;
+use litek8s_podspec::peer::{GRANT_PATH, Grant, Purpose};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio_util::io::ReaderStream;
+
+use crate::api::Api;
+use crate::response::{Body, empty, full, streamed};
+use crate::streams;
+
+/// The longest answer, in bytes: a list of about 100,000 snapshots.
+const MAX_ANSWER: usize = 64 << 20;
+/// For a request and its answer, which may be the server's snapshot on a slow line. Pings find a dead connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
+const CHUNK: usize = 64 << 10;
+
+pub(super) enum Error {
+    /// The request may be repeated.
+    Unanswered(Cause),
+    Refused(Cause),
+}
+
+/// A job on its node.
+#[derive(Clone)]
+pub(super) struct RemoteJob {
+    pub(super) api: Arc<Api>,
+    pub(super) node: String,
+    pub(super) id: String,
+}
+
+impl RemoteJob {
+    pub(super) async fn status(&self) -> Result<Status, Error> {
+        self.post(&self.node, &format!("{JOBS_PATH}/{}/status", self.id), empty()).await
+    }
+
+    pub(super) async fn cancel(&self) -> Result<Status, Error> {
+        self.post(&self.node, &format!("{JOBS_PATH}/{}/cancel", self.id), empty()).await
+    }
+
+    pub(super) async fn start(&self, start: &Start) -> Result<Status, Error> {
+        let mut job = start.job.clone();
+        if let Some(owner) = job.repository.node.as_ref().filter(|owner| **owner != self.node) {
+            let grant =
+                Grant::new(&self.node, Purpose::AppendRepository { path: job.repository.location.clone() });
+            job.ticket =
+                Some(self.post(owner, &format!("/{GRANT_PATH}"), full(json!(grant).to_string())).await?);
+        }
+        let mut content = None;
+        if let Task::StoreServer { bytes, .. } = &mut job.task {
+            let written = temporary(&self.api.replica, &self.api.shared, &start.passphrase).await;
+            let (file, length) = written.map_err(|error| {
+                Error::Refused(Cause::new(
+                    "SnapshotFailed",
+                    format!("failed to write the snapshot: {error:#}"),
+                ))
+            })?;
+            (content, *bytes) =
+                (Some(ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK)), length);
+        }
+        let line = stream::iter([Ok(Bytes::from(format!("{}\n", json!(job))))]);
+        let body = streamed(line.chain(stream::iter(content).flatten()).err_into());
+        self.post(&self.node, &format!("{JOBS_PATH}/{}", self.id), body).await
+    }
+
+    async fn post<T: DeserializeOwned>(&self, node: &str, path: &str, body: Body) -> Result<T, Error> {
+        let unanswered = |error: &str| Error::Unanswered(Cause::node_unreachable(node, error));
+        let refused = |error: &str| Error::Refused(Cause::new(Reason::Failed, format!("{node}: {error}")));
+        let unsupported = || {
+            let message =
+                format!("{node} takes no backups: it needs an agent of 0.3.0 or later that runs pods");
+            Error::Refused(Cause::new("AgentTooOld", message))
+        };
+        if streams::has_kubelet(&self.api, node) {
+            return Err(unsupported());
+        }
+        let answer =
+            streams::post_to_agent(&self.api, node, path, body).await.map_err(|status| {
+                match status.code {
+                    404 | 405 => unsupported(),
+                    502..=504 => unanswered(&status.message),
+                    _ => refused(&status.message),
+                }
+            })?;
+        let answer = Limited::new(answer, MAX_ANSWER).boxed_unsync().collect();
+        let answer =
+            tokio::time::timeout(REQUEST_TIMEOUT, answer).await.map_err(|it| unanswered(&it.to_string()))?;
+        let answer = answer.map_err(|error| unanswered(&error.to_string()))?.to_bytes();
+        serde_json::from_slice(&answer)
+            .map_err(|error| refused(&format!("its answer cannot be read: {error}")))
+    }
+}

@@ -1,0 +1,63 @@
+//! The metrics of backups. The leader reads them from the store at each scrape; other servers have none.
+
+use jiff::Timestamp;
+use litek8s_backup_controller::Summary;
+use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
+use litek8s_raft::Replica;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+
+/// Adds them to a registry.
+pub(crate) fn observe(registry: &Metrics, replica: Replica) {
+    registry.register(|r| r.register_collector(Box::new(BackupCollector(replica))));
+}
+
+struct BackupCollector(Replica);
+
+impl std::fmt::Debug for BackupCollector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BackupCollector").finish_non_exhaustive()
+    }
+}
+
+impl Collector for BackupCollector {
+    fn encode(&self, encoder: DescriptorEncoder) -> std::fmt::Result {
+        let gauges = Gauges::default();
+        if self.0.leadership().borrow().leader {
+            gauges.set(families(Summary::of(&self.0.view(), Timestamp::now())));
+        }
+        gauges.encode(encoder)
+    }
+}
+
+fn families(summary: Summary) -> Vec<GaugeFamily> {
+    let seconds = |time: Option<Timestamp>| time.map_or(0, Timestamp::as_second);
+    let claims = summary.claims.into_iter();
+    let conditions = summary.conditions.into_iter();
+    vec![
+        GaugeFamily {
+            name: "litek8s_backup_claim_last_success_timestamp_seconds",
+            help: "The moment of a local claim's last good backup, Unix time; 0 if it has none",
+            labels: &["namespace", "persistentvolumeclaim"],
+            series: claims
+                .map(|(name, time)| (name.split('/').map(str::to_owned).collect(), seconds(time)))
+                .collect(),
+        },
+        GaugeFamily::single(
+            "litek8s_backup_server_last_success_timestamp_seconds",
+            "The moment of the server's last snapshot in the repository, Unix time; 0 if it has none",
+            seconds(summary.server),
+        ),
+        GaugeFamily::single(
+            "litek8s_backup_overdue_before_timestamp_seconds",
+            "A backup from before this Unix time has missed a whole period of the schedule",
+            seconds(summary.overdue_before),
+        ),
+        GaugeFamily {
+            name: "litek8s_backup_condition",
+            help: "1 for each condition of the BackupConfig",
+            labels: &["condition", "status", "reason"],
+            series: conditions.map(|it| (vec![it.type_, it.status, it.reason], 1)).collect(),
+        },
+    ]
+}
