@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::eviction::{Eviction, Pressure, Signal};
+use crate::freeze::FreezeLock;
 use crate::host::{Host, PODS};
 use crate::images::Images;
 use crate::lookup::Lookup;
@@ -220,6 +221,7 @@ impl Kubelet {
             network,
             table,
             metrics: KubeletMetrics::default(),
+            freezes: FreezeLock::default(),
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
             stopped_claims: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),

@@ -6,12 +6,14 @@
 //! ```
 
 mod details;
+mod freezer;
 mod huge_pages;
 mod limits;
 mod usage;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -163,23 +165,35 @@ impl Cgroup {
         self.dirs(|name| name == "pids").iter().flat_map(|dir| processes(dir)).collect()
     }
 
+    /// The processes in and below it.
+    pub(crate) fn processes(&self) -> Vec<Pid> {
+        self.dirs(|name| name == "pids")
+            .iter()
+            .flat_map(|dir| subtree(dir))
+            .flat_map(|dir| processes(&dir))
+            .collect()
+    }
+
+    /// A number that a later cgroup of the same path does not have. `None` if it does not exist.
+    pub(crate) fn id(&self) -> Option<u64> {
+        Some(self.dirs(|name| name == "pids").pop()?.metadata().ok()?.ino())
+    }
+
     /// Sends `SIGKILL` to all processes in and below it, and returns whether there were any.
     pub(crate) fn kill(&self) -> bool {
-        let dirs = self.dirs(|name| name == "pids");
-        let list = || -> Vec<Pid> {
-            dirs.iter().flat_map(|dir| subtree(dir)).flat_map(|dir| processes(&dir)).collect()
-        };
-        if self.path.is_empty() || list().is_empty() {
+        if self.path.is_empty() || self.processes().is_empty() {
             return false;
         }
         if !(self.is_v2() && self.write("cgroup.kill", "1").is_ok()) {
             // Before Linux 5.14, and on version 1. Without the limit a fork bomb could outrun the list.
             let _ = self.write("pids.max", "0");
-            for pid in list() {
+            for pid in self.processes() {
                 // It may have ended since.
                 let _ = rustix::process::kill_process(pid, Signal::KILL);
             }
         }
+        // On version 1, a frozen process does not die.
+        self.thaw();
         true
     }
 

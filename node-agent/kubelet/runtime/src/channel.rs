@@ -23,6 +23,8 @@ use crate::protocol::{Envelope, Reply, VERSION};
 
 /// The most descriptors in a message: standard input, output and error.
 const MAX_FDS: usize = 3;
+/// What every version says of a request that a later one has added.
+pub(crate) const UNKNOWN_MESSAGE: &str = "has no such message";
 const BACKLOG: i32 = 1024;
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
@@ -120,7 +122,7 @@ impl<S: AsFd> Channel<S> {
         let envelope: Envelope<T> = serde_json::from_slice(&bytes).map_err(|error| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("protocol version {VERSION} has no such message: {error}"),
+                format!("protocol version {VERSION} {UNKNOWN_MESSAGE}: {error}"),
             )
         })?;
         Ok(Some((envelope.message, fds)))
@@ -178,6 +180,11 @@ impl Call {
     /// The next answer, or `None` at the end of the connection. Cancel-safe.
     pub(crate) async fn next(&self) -> io::Result<Option<(Reply, Vec<OwnedFd>)>> {
         self.0.0.async_io(Interest::READABLE, || self.0.receive()).await
+    }
+
+    /// Ends our half of the connection. The other half ends when the peer closes it.
+    pub(crate) fn shut_down(&self) {
+        let _ = rustix::net::shutdown(&self.0.0, rustix::net::Shutdown::Write);
     }
 
     /// Whether a connection on which no more answers are due has ended.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! runtime/parent.{lock,sock}          the supervisors' parent
+//! runtime/watchdog.sock               the process that holds the watchdog device
 //! runtime/self-test                   what the last successful self-test ran on
 //! runtime/oci/UID.ID/                 the OCI runtime's own state
 //! sandboxes/UID/sandbox.json          boot id, cgroup and specification
@@ -51,6 +52,10 @@ impl StateDir {
 
     pub(crate) fn parent_lock(&self) -> PathBuf {
         self.runtime().join("parent.lock")
+    }
+
+    pub(crate) fn watchdog_socket(&self) -> PathBuf {
+        self.runtime().join("watchdog.sock")
     }
 
     pub(crate) fn self_test(&self) -> PathBuf {

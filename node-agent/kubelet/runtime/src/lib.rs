@@ -28,6 +28,7 @@ mod channel;
 mod id_range;
 mod idmap;
 mod layout;
+mod lease_timer;
 mod oci;
 mod protocol;
 mod sysctl;
@@ -36,9 +37,10 @@ pub use apparmor::AppArmor;
 pub use cgroup::{DeviceIo, UsageDetails};
 pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
+pub use lease_timer::BootTime;
 pub use logs::Rotation;
 pub use runtime::{Choice, Config, Runtime, cleanup, handler_program};
-pub use sandbox::{Io, Sandbox, TerminalSize};
+pub use sandbox::{Freeze, Io, Lease, Sandbox, TerminalSize};
 pub use sandbox_config::SandboxConfig;
 pub use spec::{
     Capabilities, ContainerId, ContainerSpec, ExecSpec, Mount, Propagation, Qos, Resources, SandboxSpec,

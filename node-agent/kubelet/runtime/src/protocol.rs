@@ -5,16 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::id_range::IdRange;
 use crate::layout::SandboxDir;
-use crate::{ContainerId, ContainerStatus, Exit, Rotation, SandboxSpec, Signal};
+use crate::{BootTime, ContainerId, ContainerStatus, Exit, Rotation, SandboxSpec, Signal};
 
 /// Raised with every addition.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 /// The most containers of a sandbox, so that its [`Snapshot`] fits in a packet.
 pub(crate) const MAX_CONTAINERS: usize = 256;
 
@@ -39,6 +40,19 @@ pub(crate) enum ParentRequest {
     StoreFds,
     /// Answered with `Done` and the stored descriptors.
     FetchFds,
+    /// Forks a process that answers `Done` when these cgroups are frozen. It thaws them after `timeout`, or when the
+    /// connection ends.
+    Freeze { cgroups: Vec<String>, timeout: Duration },
+    /// Forks the process that holds the watchdog device. It takes further requests at a socket of its own.
+    Watchdog(WatchdogRequest),
+}
+
+/// Puts a pod under the watchdog. Comes with the descriptors of its [`Request::Lease`], and is answered with `Done`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WatchdogRequest {
+    pub(crate) device: PathBuf,
+    pub(crate) timeout: Duration,
+    pub(crate) cgroup: String,
 }
 
 /// What a supervisor needs to know.
@@ -80,6 +94,10 @@ pub(crate) enum Request {
     Attach { id: ContainerId, stdin: bool },
     /// Answered with `Done` and an unconnected TCP socket of the pod's network namespace.
     Socket { ipv6: bool },
+    /// Gives the pod a lease, unless it has one. Answered with `Done`, the lease's timer and a pidfd of the fence's process.
+    Lease { until: BootTime, volumes: Vec<PathBuf> },
+    /// Lets the pod run without a lease. Answered with `Status`.
+    RemoveLease,
 }
 
 /// What a supervisor needs to know of a container, besides its bundle.
@@ -138,6 +156,8 @@ pub(crate) struct Snapshot {
     /// The first process of a shared PID namespace.
     pub(crate) pause_pid: Option<i32>,
     pub(crate) containers: BTreeMap<ContainerId, ContainerRecord>,
+    #[serde(default)]
+    pub(crate) has_lease: bool,
 }
 
 /// The state of a container; also its `status.json`. Times are nanoseconds since 1970.
@@ -178,6 +198,19 @@ impl From<ContainerRecord> for ContainerStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// These go to processes that outlive an upgrade.
+    #[test]
+    fn the_requests_of_version_4_stay() {
+        for text in [r#"{"Lease":{"until":{"secs":9,"nanos":5},"volumes":["/v"]}}"#, r#""RemoveLease""#] {
+            assert_eq!(serde_json::to_string(&serde_json::from_str::<Request>(text).unwrap()).unwrap(), text);
+        }
+        let text = r#"{"device":"/d","timeout":{"secs":8,"nanos":0},"cgroup":"/c"}"#;
+        assert_eq!(
+            serde_json::to_string(&serde_json::from_str::<WatchdogRequest>(text).unwrap()).unwrap(),
+            text
+        );
+    }
 
     /// Supervisors that read and write these texts may still be running.
     #[test]

@@ -4,6 +4,8 @@
 mod bundle;
 mod containers;
 mod counters;
+mod freeze;
+mod lease;
 mod lifecycle;
 mod rootfs;
 mod streams;
@@ -11,14 +13,18 @@ mod sysctls;
 mod user_namespace;
 mod watch;
 
+use std::io;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
+pub use freeze::Freeze;
+pub use lease::Lease;
 pub(crate) use lifecycle::remove_sandbox;
 pub use streams::{Io, TerminalSize};
 
@@ -46,6 +52,8 @@ struct Inner {
     changing: tokio::sync::Mutex<()>,
     /// From then on, the directory and the cgroup may be those of the pod's next sandbox.
     destroyed: AtomicBool,
+    /// Whether it is part of a [`Freeze`].
+    frozen: tokio::sync::watch::Sender<bool>,
     /// The task that keeps `state` current.
     _watcher: JoinSet<()>,
 }
@@ -154,6 +162,9 @@ impl Sandbox {
 
     /// Sends a request to the supervisor, and returns the connection and the first answer unless that is a failure.
     async fn call(&self, request: &Request) -> Result<(Call, Reply, Vec<OwnedFd>)> {
+        if matches!(request, Request::Exec { .. }) {
+            self.thawed().await;
+        }
         self.ensure_alive()?;
         let socket = self.0.dir.socket();
         let call =
@@ -174,6 +185,17 @@ impl Sandbox {
         let Reply::Status(snapshot) = reply else { return Err(unexpected(&reply)) };
         self.0.state.publish(snapshot, true);
         Ok(())
+    }
+}
+
+/// Waits for the answer `Done` from `socket`. A refusal is [`RuntimeError::Failed`].
+async fn expect_done(call: Option<&Call>, socket: &Path, timeout: Duration) -> Result<()> {
+    let call = call.ok_or(io::ErrorKind::ConnectionRefused).at("connect to", socket)?;
+    let answer = tokio::time::timeout(timeout, call.next()).await.at("read from", socket)?;
+    match answer.at("read from", socket)?.ok_or(io::ErrorKind::UnexpectedEof).at("read from", socket)? {
+        (Reply::Done, _) => Ok(()),
+        (Reply::Failed { message }, _) => Err(RuntimeError::Failed(message)),
+        (other, _) => Err(unexpected(&other)),
     }
 }
 

@@ -1,10 +1,12 @@
-//! The processes that outlive the agent: the parent, one supervisor per pod, and the pause process of a shared PID
-//! namespace. Each has one thread, and uses neither tokio nor logging.
+//! The processes that outlive the agent: the parent, one supervisor per pod, the pause process of a shared PID
+//! namespace, and those of a freeze, a fence and the watchdog. Each has one thread, and uses neither tokio nor logging.
 //!
 //! Supervisors are forked, not executed: a position-independent program dirties over 1 MiB of relocations at each start,
 //! and a fork shares those pages.
 
 mod container;
+mod fence;
+mod freezer;
 mod inheritance;
 mod launch;
 mod mounts;
@@ -17,13 +19,17 @@ mod requests;
 mod sealed;
 mod staging;
 mod user_namespace;
+mod watchdog;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigEvent, SigSet, SigevNotify, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
+use nix::time::ClockId;
 use nix::unistd::ForkResult;
 use rustix::process::{Pid, WaitOptions};
 
@@ -93,6 +99,24 @@ fn signals() -> Result<SignalFd> {
     let set = SigSet::from_iter([Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT]);
     set.thread_block().context("block signals")?;
     SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC).context("create a signalfd")
+}
+
+/// Keeps every signal but `SIGKILL` from making this process miss a deadline. `SIGSTOP` cannot be blocked, so a timer of
+/// the kernel undoes it with `SIGCONT`.
+struct Resumer(Timer);
+
+impl Resumer {
+    fn new() -> Result<Self> {
+        SigSet::all().thread_block().context("block signals")?;
+        let event = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 });
+        Timer::new(ClockId::CLOCK_BOOTTIME, event).map(Self).context("create a timer")
+    }
+
+    /// Has the process resumed after `delay`, if it is stopped then. This replaces the time of an earlier call.
+    fn resume_after(&mut self, delay: Duration) {
+        // It fails only for a time that is out of range.
+        let _ = self.0.set(Expiration::OneShot(delay.into()), TimerSetTimeFlags::empty());
+    }
 }
 
 /// Consumes the pending signals, and returns whether one asked to stop.

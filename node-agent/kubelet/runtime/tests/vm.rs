@@ -5,6 +5,10 @@
 
 #[path = "containers/apparmor.rs"]
 mod apparmor;
+#[path = "containers/fence.rs"]
+mod fence;
+#[path = "containers/freeze.rs"]
+mod freeze;
 #[path = "containers/harness.rs"]
 mod harness;
 #[path = "containers/huge_pages.rs"]
@@ -21,5 +25,7 @@ fn main() -> ExitCode {
         harness::on_both!(limits::limits_hold_and_change_in_place),
         harness::on_crun!(huge_pages::a_container_and_its_pod_get_no_more_than_their_limits),
         harness::on_both!(apparmor::containers_have_the_default_profile_or_their_own),
+        harness::on_crun!(freeze::a_pod_stands_still_until_it_is_thawed_or_killed),
+        harness::on_crun!(fence::a_pod_ends_with_its_lease_or_with_either_of_its_enforcers),
     ])
 }

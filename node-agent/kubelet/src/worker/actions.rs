@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
+use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser};
 use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
@@ -65,6 +66,7 @@ impl Worker {
         match action {
             Action::Record(_) => {}
             Action::SetUpVolumes => self.spawn(Some(TaskKey::Volumes), async move {
+                drop(node.host.freezes.begin_start(&node.pod).await);
                 Done::from(match node.set_up_volumes().await {
                     Err(failure) if failure.reason == litek8s_csi::Error::ATTACHMENT_LIMIT => {
                         Event::Kill(Kill { failure, max_grace_period: None, disruption: false })
@@ -102,6 +104,7 @@ impl Worker {
             Action::RunHook { container, id, hook } => {
                 let container = self.container(&container);
                 self.spawn(Some(TaskKey::Handler(id.clone())), async move {
+                    OptionFuture::from(node.sandbox.as_ref().map(Sandbox::thawed)).await;
                     let result = node.target(&container, &id).run_hook(hook).await;
                     Event::HookFinished { id, hook, result }.into()
                 });
@@ -109,8 +112,11 @@ impl Worker {
             Action::Probe { container, id, kind } => {
                 let container = self.container(&container);
                 self.spawn(Some(TaskKey::Handler(id.clone())), async move {
-                    let start = Instant::now();
-                    let (result, warning) = node.target(&container, &id).probe(kind).await;
+                    let probe = || async { (Instant::now(), node.target(&container, &id).probe(kind).await) };
+                    let (start, (result, warning)) = match &node.sandbox {
+                        Some(sandbox) => sandbox.between_freezes(probe).await,
+                        None => probe().await,
+                    };
                     node.host.metrics.probed(&node.pod, &container.name, kind, &result, start.elapsed());
                     if let Some(message) = warning {
                         let (container, reason) = (Some(container.name), "ProbeWarning".to_owned());

@@ -155,6 +155,7 @@ impl Operations {
         let (Some(sandbox), Some(image)) = (&self.sandbox, &image) else {
             return refused(Failure::new(CREATE_ERROR, NO_SANDBOX));
         };
+        let _no_freeze = self.host.freezes.begin_start(&self.pod).await;
         let abandoned = async {
             self.terminating.cancelled().await;
             tokio::time::sleep(CONFIG_TIMEOUT).await;

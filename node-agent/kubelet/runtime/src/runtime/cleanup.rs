@@ -25,6 +25,7 @@ pub fn cleanup(state_dir: &Path) -> Result<()> {
     let cgroups = Cgroup::namespace_root()?;
     let mut results: Vec<Result<()>> =
         names(&state.sandboxes())?.iter().map(|uid| remove_sandbox(&state.sandbox(uid), &cgroups)).collect();
+    wait_for_watchdog(&state.watchdog_socket())?;
     results.push(stop_parent(&state.parent_socket()));
     results.push(cgroups.at(&state.default_cgroup()).destroy());
     results.push(crate::apparmor::unload_default());
@@ -36,6 +37,14 @@ pub fn cleanup(state_dir: &Path) -> Result<()> {
     // It is a mount only under an old crun. One that stays is reported by the removal.
     let _ = rustix::mount::unmount(state.oci(), rustix::mount::UnmountFlags::DETACH);
     remove_tree(&state.sandboxes()).and_then(|()| remove_tree(&state.runtime()))
+}
+
+/// The process that holds the watchdog device ends with the last fenced pod. Killing it would reset the machine.
+fn wait_for_watchdog(socket: &Path) -> Result<()> {
+    let Some(channel) = Channel::connect(socket).at("connect to", socket)? else { return Ok(()) };
+    let has_ended = is_readable(&channel, QUIT_TIMEOUT).at("read from", socket)?;
+    let message = "a fenced pod does not end, so the watchdog may reset the machine: try again after that";
+    if has_ended { Ok(()) } else { Err(RuntimeError::Failed(message.to_owned())) }
 }
 
 /// A parent that systemd runs ends successfully, and systemd removes its cgroups.

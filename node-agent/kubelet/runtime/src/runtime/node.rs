@@ -49,6 +49,8 @@ pub(crate) struct Node {
     pub(crate) features: OnceLock<Features>,
     /// The root of the cgroup namespace.
     pub(crate) cgroups: Cgroup,
+    /// Held while a pod is put under the watchdog, so that one process is started for the device.
+    pub(crate) watchdog: tokio::sync::Mutex<()>,
     /// The most threads of the machine.
     machine_pids_limit: u64,
     /// The connection that keeps the parent alive.
@@ -80,6 +82,7 @@ impl Node {
             rotation: config.rotation,
             pod_pids_limit: config.pod_pids_limit.unwrap_or((machine_pids_limit / 8).max(1024)),
             cgroups,
+            watchdog: tokio::sync::Mutex::default(),
             machine_pids_limit,
             connection: connection.into(),
             parent: parent.into(),

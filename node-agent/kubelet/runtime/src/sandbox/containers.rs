@@ -109,11 +109,12 @@ impl Sandbox {
         })
     }
 
-    /// Sends a signal to the main process of a container, if it runs.
+    /// Sends a signal to the main process of a container, if it runs. A frozen sandbox is thawed for that.
     ///
     /// # Errors
     /// When the supervisor cannot be reached.
     pub async fn signal(&self, id: &ContainerId, signal: Signal) -> Result<()> {
+        self.thaw();
         match self.call(&Request::Signal { id: id.clone(), signal }).await {
             Ok(_) | Err(RuntimeError::SandboxDead) => Ok(()),
             Err(error) => Err(error),

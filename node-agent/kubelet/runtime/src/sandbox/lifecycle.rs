@@ -99,6 +99,7 @@ impl Sandbox {
             watch::settle_dead(&dir, &node.cgroups.at(&record.cgroup), &state).await?;
         }
         let sandbox = Self::new(node, dir, record, state);
+        sandbox.thaw();
         if !matches!(tokio::time::timeout(SETTLE_TIMEOUT, sandbox.change(&Request::Settle)).await, Ok(Ok(())))
         {
             // One pod must not keep the others from being adopted. The watcher goes on waiting for an answer.
@@ -146,6 +147,7 @@ impl Sandbox {
             state,
             changing: tokio::sync::Mutex::default(),
             destroyed: AtomicBool::new(false),
+            frozen: tokio::sync::watch::Sender::default(),
             _watcher: watcher,
         }));
         // The watcher cannot have ended: it waits for this.

@@ -22,9 +22,11 @@ const OPEN_FILES: u64 = 1 << 20;
 const OOM_SCORE_ADJ: &str = "-999";
 
 /// Closes what the starting process left open by mistake, which would otherwise stay open as long as any pod runs.
-pub(super) fn close_inherited_files() {
+pub(super) fn close_inherited_files(except: &[i32]) {
     let open = names(Path::new("/proc/self/fd")).unwrap_or_default();
-    for fd in open.iter().filter_map(|name| name.parse::<i32>().ok()).filter(|fd| *fd > 2) {
+    for fd in
+        open.iter().filter_map(|name| name.parse::<i32>().ok()).filter(|fd| *fd > 2 && !except.contains(fd))
+    {
         // The descriptor of the listing itself is closed already.
         let _ = nix::unistd::close(fd);
     }

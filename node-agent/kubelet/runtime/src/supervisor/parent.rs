@@ -16,12 +16,12 @@ use rustix::net::SocketType;
 use rustix::process::{Signal, getpid};
 
 use super::sealed::SealedRuntime;
-use super::{SUBCOMMAND, fork, inheritance, pod, reap, signals, stop_requested};
+use super::{SUBCOMMAND, fork, freezer, inheritance, pod, reap, signals, stop_requested, watchdog};
 use crate::cgroup::Cgroup;
 use crate::channel::{Channel, listen, poll};
 use crate::error::{Context, Result, RuntimeError};
 use crate::layout::StateDir;
-use crate::protocol::{ParentInfo, ParentRequest, Reply, Setup};
+use crate::protocol::{ParentInfo, ParentRequest, Reply, Setup, WatchdogRequest};
 
 /// How long a parent that an agent started waits for the first connection.
 const FIRST_CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,10 +59,14 @@ enum Outcome {
     Done,
     /// This process is a new supervisor.
     Forked(Channel, Box<Setup>, SealedRuntime),
+    /// This process is to freeze these cgroups, for at most this time.
+    Freezer(Channel, Vec<Cgroup>, Duration),
+    /// This process is to hold the watchdog device.
+    Watchdog(Channel, WatchdogRequest, Vec<OwnedFd>),
 }
 
 pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
-    inheritance::close_inherited_files();
+    inheritance::close_inherited_files(&[]);
     let state = StateDir::create(state_dir)?;
     let path = state.parent_lock();
     let lock = File::create(&path).at("create", &path)?;
@@ -91,7 +95,7 @@ pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
     rustix::process::set_child_subreaper(Some(getpid())).context("become a subreaper")?;
     let _ = rustix::thread::set_name(c"litek8s-pods");
     let parent = Parent {
-        state,
+        state: state.clone(),
         mode,
         root: root.clone(),
         info,
@@ -107,6 +111,8 @@ pub(super) fn run(state_dir: &Path, mode: Mode) -> Result<()> {
     match parent.serve()? {
         Outcome::Done => Ok(()),
         Outcome::Forked(channel, setup, sealed) => pod::run(channel, *setup, sealed, &root),
+        Outcome::Freezer(channel, pods, timeout) => freezer::run(&channel, &pods, timeout),
+        Outcome::Watchdog(channel, request, fds) => watchdog::run(&state, &root, channel, &request, fds),
     }
 }
 
@@ -167,13 +173,14 @@ impl Parent {
                 if !setup.separate_start {
                     self.sealed.refresh(&setup.oci_runtime);
                 }
-                match fork().context("fork") {
-                    Ok(None) => {
-                        return Some(Outcome::Forked(channel, setup, std::mem::take(&mut self.sealed)));
-                    }
-                    Ok(Some(_)) => {}
-                    Err(error) => channel.refuse(&error),
-                }
+                return Some(Outcome::Forked(fork_for(channel)?, setup, std::mem::take(&mut self.sealed)));
+            }
+            Ok(Some(ParentRequest::Freeze { cgroups, timeout })) => {
+                let pods = cgroups.iter().map(|path| self.root.at(path)).collect();
+                return Some(Outcome::Freezer(fork_for(channel)?, pods, timeout));
+            }
+            Ok(Some(ParentRequest::Watchdog(request))) => {
+                return Some(Outcome::Watchdog(fork_for(channel)?, request, fds));
             }
             Ok(Some(ParentRequest::Quit)) => return Some(self.quit()),
             Ok(Some(ParentRequest::StoreFds)) => {
@@ -218,6 +225,12 @@ impl Parent {
         }
         Outcome::Done
     }
+}
+
+/// Forks a process that answers on `channel`. Only that process gets it back.
+fn fork_for(channel: Channel) -> Option<Channel> {
+    let forked = fork().context("fork").inspect_err(|error| channel.refuse(error));
+    matches!(forked, Ok(None)).then_some(channel)
 }
 
 fn is_another_program(program: &Path) -> bool {

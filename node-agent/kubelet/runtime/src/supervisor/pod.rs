@@ -12,6 +12,7 @@ use rustix::net::SocketType;
 use rustix::process::{Pid, Signal, getpgid, getpid, kill_process, kill_process_group};
 
 use super::container::Container;
+use super::fence::Fence;
 use super::launch::Launch;
 use super::mounts::{Shm, detach_rootfs};
 use super::requests::{Client, Role};
@@ -28,7 +29,8 @@ use crate::protocol::{Reply, Setup, Snapshot, Start};
 pub(super) struct Supervisor {
     pub(super) setup: Setup,
     pub(super) sealed: SealedRuntime,
-    cgroup: Cgroup,
+    pub(super) cgroup: Cgroup,
+    pub(super) fence: Option<Fence>,
     pause: Option<Pid>,
     _user_namespace: Option<UserNamespace>,
     pub(super) shm: Shm,
@@ -82,6 +84,7 @@ impl Supervisor {
             setup,
             sealed,
             cgroup,
+            fence: None,
             pause,
             _user_namespace: user_namespace,
             shm: Shm::default(),
@@ -106,12 +109,20 @@ impl Supervisor {
         let mut fds =
             vec![PollFd::new(&self.signals, PollFlags::IN), PollFd::new(&self.listener, PollFlags::IN)];
         fds.extend(self.clients.iter().map(|client| client.interest(self.generation)));
+        fds.extend(
+            self.fence.iter().flat_map(Fence::fds).map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)),
+        );
         let control = fds.len();
         fds.extend(self.containers.values().flat_map(Container::interests));
         let launches = self.launches.iter().filter_map(|pending| pending.launch.deadline);
         let deadline = self.containers.values().filter_map(Container::deadline).chain(launches).min();
         poll(&mut fds, deadline.map(|at| at.saturating_duration_since(Instant::now()))).context("poll")?;
         let only_output = fds[..control].iter().all(|fd| fd.revents().is_empty());
+        if !only_output && self.fence.as_ref().is_some_and(Fence::is_due) {
+            self.cgroup.kill();
+            // This process, and the OCI runtime if it is starting a container.
+            return kill_process_group(getpid(), Signal::KILL).context("end the supervisor");
+        }
 
         self.containers.values_mut().for_each(|container| container.pump(&self.setup));
         for Pending { launch, .. } in &mut self.launches {
@@ -190,6 +201,7 @@ impl Supervisor {
     pub(super) fn snapshot(&self) -> Snapshot {
         Snapshot {
             generation: self.generation,
+            has_lease: self.fence.is_some(),
             pause_pid: self.pause.map(Pid::as_raw_pid),
             containers: self
                 .containers

@@ -7,6 +7,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::Pid;
 
+use super::fence::Fence;
 use super::launch::Launch;
 use super::pod::{Pending, Purpose, Supervisor, kill_command};
 use crate::channel::Channel;
@@ -120,6 +121,19 @@ impl Supervisor {
                 let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)
                     .context("open a socket")?;
                 channel.send(&Reply::Done, &[socket.as_fd()]).context("send a socket")?;
+                Next::Close
+            }
+            Request::Lease { until, volumes } => {
+                let fence =
+                    self.fence.take().map_or_else(|| Fence::start(&self.cgroup, until, &volumes), Ok)?;
+                self.generation += 1;
+                channel.send(&Reply::Done, &self.fence.insert(fence).fds()).context("send the lease")?;
+                Next::Close
+            }
+            Request::RemoveLease => {
+                self.fence.take().map_or(Ok(()), Fence::remove)?;
+                self.generation += 1;
+                channel.reply(&Reply::Status(self.snapshot()));
                 Next::Close
             }
         })

@@ -5,6 +5,8 @@
 mod confinement;
 mod devices;
 mod failures;
+mod fence;
+mod freeze;
 mod harness;
 mod limits;
 mod node;
@@ -53,5 +55,10 @@ fn main() -> ExitCode {
         harness::on_crun!(failures::sandboxes_of_another_boot_are_cleared_away),
         harness::on_crun!(failures::a_stopped_service_gives_containers_their_grace_period),
         harness::on_crun!(failures::the_self_test_passes_over_a_broken_runtime),
+        harness::on_both!(freeze::a_pod_stands_still_until_it_is_thawed_or_killed),
+        harness::on_crun!(freeze::no_failure_leaves_a_pod_frozen),
+        harness::on_crun!(fence::a_pod_ends_with_its_lease_or_with_either_of_its_enforcers),
+        harness::on_crun!(fence::a_lease_passes_to_the_next_agent_and_can_be_removed),
+        harness::on_crun!(fence::the_watchdog_gets_no_keep_alive_while_an_expired_pod_may_write),
     ])
 }
