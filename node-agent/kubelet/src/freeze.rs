@@ -34,7 +34,6 @@ pub(crate) enum FreezeError {
 
 /// Frozen pods. They are thawed at the deadline, and when this is dropped.
 pub(crate) struct Frozen {
-    pods: Vec<Arc<PodView>>,
     deadline: Instant,
     thaw: oneshot::Sender<()>,
     outcome: JoinHandle<Result<Duration, FreezeError>>,
@@ -67,23 +66,13 @@ pub(crate) async fn freeze(
             false => Err(FreezeError::Interrupted),
         }
     });
-    Ok(Frozen { pods, deadline, thaw, outcome })
+    Ok(Frozen { deadline, thaw, outcome })
 }
 
 impl Frozen {
-    /// The IDs of the frozen processes.
-    pub(crate) fn processes(&self) -> Vec<u32> {
-        sandboxes(&self.pods).flat_map(Sandbox::processes).collect()
-    }
-
     /// When the pods are thawed at the latest.
     pub(crate) fn deadline(&self) -> Instant {
         self.deadline
-    }
-
-    /// The frozen pods, as `NAMESPACE/NAME`.
-    pub(crate) fn pods(&self) -> Vec<String> {
-        self.pods.iter().map(|view| format!("{}/{}", namespace(&view.pod), name(&view.pod))).collect()
     }
 
     /// Thaws the pods. If the freeze has held throughout, returns how long it was.
@@ -91,11 +80,6 @@ impl Frozen {
         drop(self.thaw);
         self.outcome.await.unwrap_or(Err(FreezeError::Interrupted))
     }
-}
-
-/// The IDs of the processes of the pods that use one of `claims`.
-pub(crate) fn processes(host: &Host, claims: &BTreeSet<String>) -> Vec<u32> {
-    sandboxes(&users(host, claims)).flat_map(Sandbox::processes).collect()
 }
 
 fn users(host: &Host, claims: &BTreeSet<String>) -> Vec<Arc<PodView>> {

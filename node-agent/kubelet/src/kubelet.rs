@@ -130,6 +130,7 @@ impl Kubelet {
             }
         };
         let local_path = volumes::local_path::serve(host.client.clone(), host.local_volumes.clone());
+        let local_path = futures::future::join(local_path, self.lookup.backups.recover(&host));
         let (images, drain) = (
             host.images.run(shutdown.clone()),
             shutdown::run(&host, self.config.stopping.clone(), &self.has_containers),
@@ -281,6 +282,7 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     }
     disk::absent(litek8s_devices::remove_checkpoint(&state_dir))?;
     disk_health::remove_file(&state_dir)?;
+    crate::backup::cleanup(&state_dir);
     let pods = state_dir.join(PODS);
     for directory in checkpoint::pod_dirs(&pods)? {
         checkpoint::remove_pod_files(&directory)

@@ -37,6 +37,7 @@ mod probe;
 mod root;
 pub mod volumes;
 
+mod backup;
 mod disk_health;
 mod eviction;
 mod exposition;

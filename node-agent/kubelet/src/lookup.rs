@@ -15,6 +15,7 @@ use litek8s_runtime::Sandbox;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::backup::Jobs;
 use crate::exposition::Exposition;
 use crate::host::Host;
 use crate::log_files;
@@ -33,6 +34,7 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4";
 pub(crate) struct Lookup {
     pub(crate) host: OnceLock<Arc<Host>>,
     pub(crate) sampler: Arc<Sampler>,
+    pub(crate) backups: Arc<Jobs>,
     files: FilesCache,
     peers: Peers,
 }
@@ -150,6 +152,9 @@ impl PodLookup for Lookup {
 
     fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
         Box::pin(async move {
+            if let Some(path) = uri.path().strip_prefix(litek8s_backup::JOBS_PATH) {
+                return self.backups.clone().serve(self.host()?.clone(), path, body);
+            }
             let (request, store) = (transfer::Request::of(uri), self.host()?.local_volumes.clone());
             match uri.path().trim_matches('/') {
                 GRANT_PATH => self.grant(body).await,

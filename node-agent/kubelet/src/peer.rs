@@ -30,7 +30,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use folder::Folder;
-pub(crate) use folder::check_folder;
+pub(crate) use folder::{check_folder, check_room};
 pub(crate) use link::Link;
 pub(crate) use remote::RemoteRepository;
 pub(crate) use serve::Backend;

@@ -158,7 +158,7 @@ impl<'a> Diagnosis<'a> {
         self.lines.iter().rev().map(String::as_str)
     }
 
-    fn classify(&self, lines: &[&str]) -> Option<Failure> {
+    pub(crate) fn classify(&self, lines: &[&str]) -> Option<Failure> {
         CAUSES.into_iter().find_map(|(reason, summary, phrases)| {
             let line = lines.iter().find(|line| phrases.iter().any(|it| line.to_lowercase().contains(it)))?;
             let is_local =

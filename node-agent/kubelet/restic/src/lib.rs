@@ -4,11 +4,14 @@
 
 mod access;
 mod command;
+mod consistent;
 mod diagnosis;
 mod operations;
 mod process;
 mod restic;
 mod restore;
+mod upload;
 
 pub use command::Command;
+pub use consistent::{Source, WhileFrozen, Workload};
 pub use restic::Restic;

@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_backup::{Failure, Reason, Snapshot, Tags, snapshot};
 use serde::Deserialize;
 
+use crate::diagnosis::Diagnosis;
 use crate::restic::Restic;
 
 /// The snapshots in one command line.
@@ -103,6 +104,13 @@ impl Restic {
     fn find<T>(&self, arguments: &[&str], parse: impl Fn(&str) -> Option<T>) -> Result<T, Failure> {
         let mut found = None;
         self.command(arguments).run(&mut |line| {
+            // restic lists the others if it fails to load a snapshot, and an older one would pass for the newest.
+            if line.contains("load snapshot")
+                && let Some(failure) = Diagnosis::new(&self.access).classify(&[line])
+                && failure.reason == Reason::Unreachable
+            {
+                return Err(failure);
+            }
             found = found.take().or_else(|| parse(line));
             Ok(())
         })?;

@@ -43,6 +43,9 @@ pub(crate) enum DialError {
     /// The ticket is of no more use.
     #[error("on {node}: {cause}")]
     Refused { node: String, cause: String },
+    /// The repository's disk.
+    #[error("on {node}: {cause}")]
+    Full { node: String, cause: String },
 }
 
 fn unreachable(ticket: &Ticket, cause: impl ToString) -> DialError {
@@ -125,6 +128,7 @@ pub(super) async fn request(
     };
     Err(match code {
         StatusCode::TOO_MANY_REQUESTS => unreachable(ticket, cause),
+        StatusCode::INSUFFICIENT_STORAGE => DialError::Full { node: ticket.node.clone(), cause },
         _ => DialError::Refused { node: ticket.node.clone(), cause },
     })
 }

@@ -36,6 +36,21 @@ pub(crate) fn check_folder(path: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// Fails with [`ErrorKind::StorageFull`] unless a file of `size` bytes may be added to the repository.
+pub(crate) fn check_room(path: &Path, size: u64, is_data: bool) -> io::Result<()> {
+    let disk = machine::file_system(path)?.bytes;
+    let reserve = if is_data { (disk.capacity / 16).min(MAX_RESERVE) } else { 0 };
+    // Some network file systems report no size.
+    if disk.capacity > 0 && disk.available < reserve.saturating_add(size) {
+        let (left, reserve) = (describe_size(disk.available), describe_size(reserve));
+        return Err(io::Error::new(
+            ErrorKind::StorageFull,
+            format!("{left} are left, and {reserve} stay free"),
+        ));
+    }
+    Ok(())
+}
+
 /// Whether a name is that of a file of restic: the SHA-256 of its content.
 pub(super) fn is_id(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
@@ -86,16 +101,7 @@ impl Folder {
 
     /// Begins a file of `size` bytes.
     pub(super) fn draft(&self, kind: &str, id: &str, size: u64) -> io::Result<Draft> {
-        let disk = machine::file_system(&self.0)?.bytes;
-        let reserve = if kind == DATA { (disk.capacity / 16).min(MAX_RESERVE) } else { 0 };
-        // Some network file systems report no size.
-        if disk.capacity > 0 && disk.available < reserve.saturating_add(size) {
-            let (left, reserve) = (describe_size(disk.available), describe_size(reserve));
-            return Err(io::Error::new(
-                ErrorKind::StorageFull,
-                format!("{left} are left, and {reserve} stay free"),
-            ));
-        }
+        check_room(&self.0, size, kind == DATA)?;
         let mut random = [0; 32];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
         let (path, wanted) = (self.0.join(DRAFTS).join(hex(&random)), self.file(kind, id));

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use http::Request;
+use litek8s_backup::{Failure, Reason};
 use litek8s_podspec::peer::Ticket;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -28,7 +29,7 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct RemoteRepository {
     ticket: Ticket,
     address: SocketAddr,
-    failure: watch::Receiver<Option<String>>,
+    failure: watch::Receiver<Option<Failure>>,
     _tasks: [AbortOnDropHandle<()>; 2],
 }
 
@@ -49,22 +50,32 @@ impl RemoteRepository {
     }
 
     /// Why restic has failed, if the other node or the way there is the cause.
-    pub(crate) async fn failure(&self) -> Option<String> {
-        status(&self.ticket).await.err().map(|error| error.to_string())
+    pub(crate) async fn failure(&self) -> Option<Failure> {
+        status(&self.ticket).await.err().map(classify)
     }
 
     /// Returns the cause once restic's retries are in vain.
-    pub(crate) async fn failed(&self) -> String {
+    pub(crate) async fn failed(&self) -> Failure {
         let mut failure = self.failure.clone();
-        failure.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone()).unwrap_or_default()
+        failure
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|cause| cause.clone())
+            .unwrap_or_else(|| Failure::new(Reason::Cancelled, "the agent is stopping"))
     }
+}
+
+fn classify(error: DialError) -> Failure {
+    let reason = if matches!(error, DialError::Full { .. }) { Reason::Full } else { Reason::Unreachable };
+    Failure::new(reason, error.to_string())
 }
 
 async fn status(ticket: &Ticket) -> Result<(), DialError> {
     dial::request(ticket, Request::get(STATUS_PATH)).await.map(drop)
 }
 
-async fn monitor(ticket: Ticket, failure: watch::Sender<Option<String>>) {
+async fn monitor(ticket: Ticket, failure: watch::Sender<Option<Failure>>) {
     let mut answered = Instant::now();
     let error = loop {
         sleep(STATUS_INTERVAL).await;
@@ -74,7 +85,7 @@ async fn monitor(ticket: Ticket, failure: watch::Sender<Option<String>>) {
             Err(error) => break error,
         }
     };
-    failure.send_replace(Some(error.to_string()));
+    failure.send_replace(Some(classify(error)));
 }
 
 async fn accept(listener: TcpListener, ticket: Ticket) {

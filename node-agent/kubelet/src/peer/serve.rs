@@ -67,13 +67,13 @@ impl Peers {
         let purpose = &ticket.grant.purpose;
         if request.uri() == STATUS_PATH {
             match ticket.failure.get() {
-                Some(cause) => Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, cause)),
+                Some(refusal) => Err(refusal.clone()),
                 None => Ok(Response::default()),
             }
         } else if let Purpose::ReadRepository { path } | Purpose::AppendRepository { path } = purpose {
             let may_append = matches!(purpose, Purpose::AppendRepository { .. });
             rest::answer(path.into(), may_append, request).await.inspect_err(|refusal| {
-                if refusal.code.is_server_error() && ticket.failure.set(refusal.message.clone()).is_ok() {
+                if refusal.code.is_server_error() && ticket.failure.set(refusal.clone()).is_ok() {
                     let (node, error) = (&ticket.grant.holder, &refusal.message);
                     tracing::warn!(node, error, "failed to serve the repository, refusing the request");
                 }

@@ -26,7 +26,7 @@ pub(super) struct Issued {
     pub(super) digest: String,
     pub(super) grant: Grant,
     /// Why the disk has failed a request. restic reports only the status code.
-    pub(super) failure: OnceLock<String>,
+    pub(super) failure: OnceLock<crate::streams::Refusal>,
     at: Instant,
 }
 

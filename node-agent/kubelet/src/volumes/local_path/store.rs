@@ -3,6 +3,7 @@
 //! A directory is made once. Its record, the link `STATE_DIR/volumes/VOLUME`, is outside of its folder.
 //! So a missing disk is told from a new volume, and the node knows all folders without a server.
 
+mod backup;
 mod generation;
 mod incoming;
 mod linked;

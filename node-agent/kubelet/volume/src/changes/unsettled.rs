@@ -14,11 +14,13 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use rustix::fs::{FileType, FsWord, OFlags, SeekFrom, Stat};
 
 /// Several ticks of the kernel's coarse clock at its lowest rate, 100 Hz.
+pub const CLOCK_TICK: Duration = TICK.unsigned_abs();
 const TICK: SignedDuration = SignedDuration::from_millis(50);
 /// For file systems that store whole seconds, or every second one.
 const COARSE_TICK: SignedDuration = SignedDuration::from_secs(3);

@@ -81,7 +81,7 @@ pub(super) fn check_room(file: BorrowedFd<'_>) -> io::Result<()> {
     if disk.f_bavail * disk.f_frsize < reserve {
         Err(io::Error::new(
             ErrorKind::StorageFull,
-            format!("the disk would have less than {} MiB free", reserve >> 20),
+            format!("the disk would have less than {} MiB free", reserve.div_ceil(1 << 20)),
         ))
     } else if disk.f_favail < disk.f_files / 100 * RESERVE_PERCENT {
         Err(io::Error::new(

@@ -3,6 +3,7 @@
 
 mod atomic;
 mod local;
+mod mirror;
 mod mounts;
 mod trees;
 

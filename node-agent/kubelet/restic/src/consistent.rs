@@ -1,0 +1,148 @@
+//! Backs up directories that are in use, as a crash at one moment would leave them. `docs/internals/backups.md` has the reasons.
+//!
+//! 1. restic reads each directory as it is, into a partial snapshot.
+//! 2. A [`Mirror`] gets a copy of each file that has changed since before that, and a placeholder for every other.
+//! 3. The writers are frozen while the mirror is updated once more. Only the local disk takes part.
+//! 4. restic reads the mirror, and takes the content of the placeholders from the partial snapshot.
+//!
+//! A single directory in which nothing changes needs neither mirror nor freeze.
+
+mod partial;
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::jiff::Timestamp;
+use litek8s_backup::{Failure, Phase, Progress, Reason, Saved, Tags};
+use litek8s_volume::changes::Writers;
+use litek8s_volume::mirror::Mirror;
+
+use crate::restic::Restic;
+use partial::Partial;
+
+/// The mirror is updated ahead of the freeze until that is this fast, or gets no faster.
+const FAST_UPDATE: Duration = Duration::from_millis(100);
+const MAX_UPDATES: usize = 6;
+
+/// A claim's directory.
+pub struct Source {
+    directory: PathBuf,
+    scratch: PathBuf,
+    tags: Tags,
+}
+
+/// Work during a freeze. It gets the freeze's deadline.
+pub type WhileFrozen<'a> = &'a mut dyn FnMut(Instant) -> Result<(), Failure>;
+
+/// Whoever writes to the directories.
+pub trait Workload {
+    /// Runs `work` while nothing writes, and returns how long the writers stood still.
+    fn freeze(&self, work: WhileFrozen<'_>) -> Result<Duration, Failure>;
+
+    /// Fails if a directory is no longer its claim's.
+    fn confirm(&self) -> Result<(), Failure>;
+
+    /// Learns how far the backup is.
+    fn report(&self, progress: Progress);
+}
+
+impl Source {
+    /// `tags` name the claim. `scratch` is created and removed, and is best on the same file system.
+    #[must_use]
+    pub fn new(directory: PathBuf, scratch: PathBuf, tags: Tags) -> Self {
+        Self { directory, scratch, tags }
+    }
+
+    fn failure(&self, error: io::Error) -> Failure {
+        let (claim, kind) = (&self.tags.claim, error.kind());
+        if matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+            let folder = self.scratch.parent().unwrap_or(&self.scratch).display();
+            Failure::new(
+                Reason::NodeDiskFull,
+                format!("no space in {folder} for the files of {claim} that change, {error}"),
+            )
+        } else if kind == ErrorKind::TimedOut {
+            Failure::new(Reason::FreezeFailed, format!("failed to copy the changes of {claim} {error}"))
+        } else {
+            Failure::new(
+                Reason::VolumeUnavailable,
+                format!("failed to read {}: {error}", self.directory.display()),
+            )
+        }
+    }
+}
+
+impl Restic {
+    /// Writes a complete snapshot of each source, all of one moment. It needs root.
+    pub fn back_up(&self, sources: &[Source], workload: &dyn Workload) -> Result<Vec<Saved>, Failure> {
+        let result = match self.attempt(sources, workload) {
+            // Much can change during a first upload of hours. All that is in the repository now, so the second is short.
+            Err(failure)
+                if matches!(
+                    failure.reason,
+                    Reason::NodeDiskFull | Reason::FreezeFailed | Reason::VolumeUnavailable
+                ) =>
+            {
+                self.check_cancelled()?;
+                tracing::warn!(%failure, "failed to back up a volume, retrying once");
+                self.unlock().and_then(|()| self.attempt(sources, workload))
+            }
+            result => result,
+        };
+        result.or_else(|failure| self.check_cancelled().and(Err(failure)))
+    }
+
+    fn attempt(&self, sources: &[Source], workload: &dyn Workload) -> Result<Vec<Saved>, Failure> {
+        workload.confirm()?;
+        let partials = sources.iter().map(|source| Partial::upload(self, source, workload));
+        let partials = partials.collect::<Result<Vec<_>, _>>()?;
+        if let [only] = partials.as_slice()
+            && let Some(saved) = only.complete_if_unchanged()?
+        {
+            return Ok(vec![saved]);
+        }
+        workload.report(Progress::new(Phase::Staging, 0, 0));
+        let mut mirrors = partials.iter().map(Partial::mirror).collect::<Result<Vec<_>, _>>()?;
+        let mut previous = Duration::MAX;
+        for _ in 0..MAX_UPDATES {
+            let began = Instant::now();
+            self.update(sources, &mut mirrors, None)?;
+            if began.elapsed() < FAST_UPDATE || began.elapsed() > previous / 4 * 3 {
+                break;
+            }
+            previous = began.elapsed();
+        }
+        let mut moment = Timestamp::now();
+        let pause = workload.freeze(&mut |deadline| {
+            moment = Timestamp::now();
+            self.update(sources, &mut mirrors, Some(deadline)).and_then(|()| workload.confirm())
+        })?;
+        let complete = |(partial, mirror): (&Partial<'_>, Mirror)| {
+            let mut saved = partial.complete_from(mirror, moment)?;
+            saved.freeze_milliseconds = pause.as_micros().div_ceil(1000).try_into().unwrap_or(u64::MAX);
+            Ok(saved)
+        };
+        partials.iter().zip(mirrors).map(complete).collect()
+    }
+
+    fn update(
+        &self,
+        sources: &[Source],
+        mirrors: &mut [Mirror],
+        frozen_until: Option<Instant>,
+    ) -> Result<(), Failure> {
+        let check = || match frozen_until {
+            Some(deadline) if Instant::now() >= deadline => Err(io::Error::new(
+                ErrorKind::TimedOut,
+                "the freeze has reached its limit: raise freezeTimeoutSeconds",
+            )),
+            Some(_) | None => self.check_cancelled().map_err(io::Error::other),
+        };
+        let writers = if frozen_until.is_some() { Writers::Stopped } else { Writers::Running };
+        let mut pairs = sources.iter().zip(mirrors);
+        pairs.try_for_each(|(source, mirror)| {
+            mirror.update(writers, &check).map_err(|error| source.failure(error))
+        })
+    }
+}

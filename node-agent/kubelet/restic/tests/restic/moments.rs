@@ -1,0 +1,111 @@
+//! A complete snapshot holds one moment, whatever happens before and after it.
+
+use std::time::Duration;
+
+use super::{DESCRIBE, Fixture};
+
+#[test]
+fn a_backup_holds_the_frozen_moment_and_copies_only_what_changed() {
+    let fixture = Fixture::new(
+        r#"echo secret > ../outside; ln -s ../outside relative; ln -s "$PWD/.." absolute; mkfifo pipe; mkdir -p a/b
+           head -c 8M /dev/urandom > cold; for name in busy gone late a/b/c $'odd\xe2\x82\n'; do echo 0 > "$name"; done
+           ln busy a/second; chown 7:8 . cold; chmod 2750 . cold; touch -d 2020-01-01 busy empty"#,
+    );
+    let mut moment = String::new();
+    let saved = fixture.back_up(&mut |step| match step {
+        "Uploading" => drop(fixture.shell("echo 1 > new")),
+        "Staging" => drop(fixture.shell("mv a moved; ln -s .. a")),
+        "Freeze" => drop(fixture.shell("echo 1 > busy; touch -d 2020-01-01 busy; rm gone")),
+        "Frozen" => {
+            moment = fixture.shell(DESCRIBE);
+            fixture.shell(
+                "test $(du -sk ../disk/scratch | cut -f1) -lt 1000; echo 2 | tee busy late later; rm cold",
+            );
+        }
+        _ => {}
+    });
+    assert!(saved.unwrap().bytes >= 8 << 20);
+    assert_eq!(fixture.restored(), moment);
+}
+
+#[test]
+fn a_quiet_volume_is_not_frozen_and_restic_waits_for_the_verdict() {
+    let (fixture, mut is_finishing, mut has_waited) = (Fixture::new("echo 0 > file"), false, false);
+    let saved = fixture.back_up(&mut |step| {
+        is_finishing |= step == "Finishing";
+        if is_finishing && step == "Confirm" {
+            std::thread::sleep(Duration::from_secs(2));
+            assert_eq!(fixture.shell("ls ../repository/snapshots | wc -l"), "1\n");
+            has_waited = true;
+        }
+    });
+    assert!(saved.unwrap().freeze_milliseconds == 0 && has_waited);
+    assert_eq!(fixture.restored(), fixture.shell(DESCRIBE));
+}
+
+#[test]
+fn a_run_that_has_read_a_placeholder_writes_no_snapshot() {
+    let (fixture, mut attempts) = (Fixture::new("mkdir away; echo 0 > away/file"), 0);
+    let saved = fixture.back_up(&mut |step| {
+        attempts += usize::from(step == "Uploading");
+        match (attempts, step) {
+            (1, "Uploading") => drop(fixture.shell("mv away ..")),
+            (1, "Staging") => drop(fixture.shell("mv ../away .")),
+            _ => {}
+        }
+    });
+    saved.unwrap();
+    assert_eq!((attempts, fixture.complete_snapshots()), (2, 1));
+    assert_eq!(fixture.restored(), fixture.shell(DESCRIBE));
+}
+
+mod long {
+    use std::time::Instant;
+
+    use super::{DESCRIBE, Fixture};
+
+    #[test]
+    fn a_volume_that_wakes_during_the_second_run_is_frozen_after_all() {
+        let (fixture, mut moment) = (Fixture::new("echo 0 > file"), String::new());
+        let saved = fixture.back_up(&mut |step| match step {
+            "Finishing" => drop(fixture.shell("echo 1 >> file")),
+            "Frozen" => moment = fixture.shell(DESCRIBE),
+            _ => {}
+        });
+        saved.unwrap();
+        assert_eq!(fixture.shell("ls ../repository/locks"), "");
+        assert_eq!((fixture.complete_snapshots(), fixture.restored()), (1, moment));
+    }
+
+    #[test]
+    fn the_next_backup_finds_a_change_that_has_kept_size_and_time() {
+        let fixture = Fixture::new("");
+        for content in ["0", "1"] {
+            fixture.shell(&format!("echo {content} > file; touch -d 2020-01-01 file; sleep 0.2"));
+            fixture.back_up(&mut |_| drop(fixture.shell("touch -d 2020-01-01 busy"))).unwrap();
+            assert_eq!(fixture.restored(), fixture.shell(DESCRIBE));
+        }
+    }
+
+    #[test]
+    fn a_million_small_files_and_a_busy_one() {
+        let fixture =
+            Fixture::new("for d in $(seq 1000); do mkdir $d; seq 1000 | split -l 1 -a 3 - $d/; done");
+        let began = Instant::now();
+        let saved = fixture.back_up(&mut |step| {
+            println!("{step} at {:?}", began.elapsed());
+            fixture.shell(&format!("test {step} = Confirm || echo {step} > busy"));
+        });
+        println!(
+            "{:?} at {:?}; {}",
+            saved.unwrap(),
+            began.elapsed(),
+            fixture.shell("grep VmHWM /proc/$PPID/status")
+        );
+        let found = fixture.shell(
+            "restic ls -q latest --tag complete | grep -c '/data/.*/'
+             for file in busy 1000/aab; do restic dump latest --tag complete /litek8s/claims/shop/data/$file; done",
+        );
+        assert_eq!(found, "1000000\nFreeze\n2\n");
+    }
+}
