@@ -74,6 +74,9 @@ pub(crate) enum Command {
     /// List, restore and import the local-path volumes of all nodes
     #[command(arg = client_flags::namespace("The namespace of claims; by default that of the context, and all for `list`"))]
     Volume(litek8s_storage::Command),
+    /// Run, list, check and restore the backups of volumes and server
+    #[command(arg = client_flags::namespace("The namespace of claims; by default that of the context, and all for `list` and `--missing`"))]
+    Backup(litek8s_storage::backup::Command),
     /// Let laptops and phones reach pods and Services with the WireGuard app
     Peer(litek8s_peer::Command),
     /// The CNI plugin, for container runtimes; the same as this program under the name litek8s-cni
@@ -100,7 +103,7 @@ pub(crate) enum Command {
         #[arg(long)]
         cleanup: bool,
     },
-    /// Manage API servers: list and remove them, take and restore backups, recover from a lost majority
+    /// Manage API servers: list and remove them, take and restore snapshots, recover from a lost majority
     #[command(subcommand, mut_subcommand("list", with_output))]
     Server(Server),
     /// Show, enable and rotate the encryption of Secrets on the disks of the servers
@@ -154,7 +157,7 @@ pub(crate) enum Server {
     Recover(litek8s_apiserver::servers::recover::Recover),
     /// Set a stopped server's files aside, so that it can join or begin a cluster; its node's volumes stay
     Reset(litek8s_apiserver::servers::reset::Reset),
-    /// Back up the whole cluster into one encrypted file, and restore it
+    /// Save the cluster's objects and keys, without volumes, in one encrypted file, and restore them
     #[command(subcommand, mut_subcommand("verify", with_output))]
     Snapshot(Snapshot),
 }
@@ -173,6 +176,8 @@ pub(crate) enum Snapshot {
         /// Set the files of the server that is in the directory aside; its node's volumes stay
         #[arg(long)]
         replace: bool,
+        #[command(flatten)]
+        lost: litek8s_apiserver::servers::snapshot::lost::Lost,
     },
 }
 
@@ -226,6 +231,7 @@ mod tests {
     #[test]
     fn every_command_that_only_reports_prints_json() {
         for command in [
+            "backup list",
             "certificate check",
             "dev status",
             "doctor",

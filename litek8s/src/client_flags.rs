@@ -8,7 +8,7 @@ use litek8s_cli::Overrides;
 
 /// Below these, `--kubeconfig` names the cluster to ask. Elsewhere it is a daemon's, or a file to write.
 const CLIENTS: &str =
-    "certificate doctor migrate peer policy query secrets-encrypt server token tree ui vip volume";
+    "backup certificate doctor migrate peer policy query secrets-encrypt server token tree ui vip volume";
 
 fn is_client(name: &str) -> bool {
     CLIENTS.split(' ').any(|client| client == name)

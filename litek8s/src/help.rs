@@ -7,7 +7,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 5] = [
     ("Set up", "install uninstall migrate kubeconfig dev"),
     ("Inspect", "doctor tree ui query vip policy"),
-    ("Manage", "server token certificate secrets-encrypt volume image peer"),
+    ("Manage", "server token certificate secrets-encrypt volume backup image peer"),
     ("Run in the foreground", "apiserver agent witness lb controllers cni"),
     ("Other", "completion version"),
 ];
@@ -34,6 +34,10 @@ certificate check
 secrets-encrypt status
 volume list -n shop
 volume move pvc/data -n shop --to pi-2
+backup list pvc/data -n shop
+backup restore pvc/data -n shop --before 36h --evict
+backup restore --missing
+backup restore-server --repository /mnt/backups --password-file password --all-lost
 image import app.tar
 peer add laptop";
 const FIRST_STEPS: usize = 5;
@@ -88,8 +92,8 @@ pub(crate) fn pointer(arguments: &[OsString]) -> Option<&'static str> {
         ("status" | "check" | "health", _) => {
             "`litek8s doctor` shows what is wrong, and `litek8s tree` what runs"
         }
-        ("etcd-snapshot" | "snapshot" | "backup" | "restore", _) => {
-            "`litek8s server snapshot` saves and restores backups"
+        ("etcd-snapshot" | "snapshot" | "restore", _) => {
+            "`litek8s server snapshot` saves and restores the objects, and `litek8s backup` the volumes too"
         }
         ("check-config", _) => "`litek8s install` checks the machine before it changes anything",
         ("ctr" | "crictl", _) => "`litek8s image` manages this machine's images, and kubectl its containers",

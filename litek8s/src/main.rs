@@ -117,6 +117,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Migrate(command) => command.run(parse::findings, shutdown).await,
             Command::Image(command) => command.run(shutdown).await,
             Command::Volume(command) => interruptible(command.run()).await,
+            Command::Backup(command) => command.run(shutdown).await,
             Command::Peer(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
@@ -137,12 +138,8 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => {
                 snapshot::verify_as(&verify, cli.output.format)
             }
-            Command::Server(Server::Snapshot(Snapshot::Restore { flags, replace })) => {
-                if replace {
-                    snapshot::replace(flags).await
-                } else {
-                    snapshot::restore(flags).await
-                }
+            Command::Server(Server::Snapshot(Snapshot::Restore { flags, replace, lost })) => {
+                snapshot::restore_with(flags, replace, lost).await
             }
             Command::Server(Server::Reset(reset)) => reset.run().await,
             Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use litek8s_cluster::snapshot::lost::{BINDING_PREFIX as PREFIX, NODE_UID};
 use litek8s_daemon::pki;
 use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, View};
 use serde::{Deserialize, Serialize};
@@ -10,11 +11,8 @@ use serde_json::{Value, json};
 
 use crate::object_meta;
 
-/// What precedes the node's name in that of its binding.
-const PREFIX: &str = "litek8s-node.";
 const KEY: &str = "litek8s.dev/node-key";
 const PREVIOUS_KEY: &str = "litek8s.dev/previous-node-key";
-const NODE_UID: &str = "litek8s.dev/node-uid";
 /// The hexadecimal digits of a key's SHA-256 that are kept; a label's value has 63 at most.
 const KEY_DIGITS: usize = 60;
 

@@ -2,6 +2,7 @@
 //! only when none of its volumes is held. So it never sees old and new directories together, wherever the command ends.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
@@ -14,6 +15,9 @@ pub(crate) use super::target::default_folder;
 use super::volume::{Volume, folder_of};
 use crate::bind::{self, Claim};
 use crate::inventory::{self, Data};
+
+/// How long a node that was installed anew gets to correct the status of its pods.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A claim, and its volume as it was read.
 #[derive(Clone)]
@@ -69,6 +73,21 @@ impl Bound {
         }
     }
 
+    /// Fails if a pod has it mounted on `node`.
+    async fn check_waiting(&self, client: &Client, node: &str) -> Result<()> {
+        let deadline = Instant::now() + STATUS_TIMEOUT;
+        while let Some(pod) = self.pods(client).await?.into_iter().find(|pod| has_started(pod, node)) {
+            ensure!(
+                Instant::now() < deadline,
+                "the pod {} runs on the lost directory of {}: give --evict",
+                pod.name_any(),
+                self.claim
+            );
+            tokio::time::sleep(super::RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     async fn pods(&self, client: &Client) -> Result<Vec<Pod>> {
         pods::with_claim(&Api::namespaced(client.clone(), &self.claim.namespace), &self.claim, "").await
     }
@@ -98,16 +117,11 @@ impl Replacement<'_> {
                 pods::check_fit(self.client, &bound.claim, &bind::node(self.client, target.node).await?)
                     .await?;
             }
-            if self.pods != Pods::MayWait {
-                pods::check(self.client, &bound.claim, self.pods == Pods::Evict).await?;
-            } else if let Some(pod) =
-                bound.pods(self.client).await?.iter().find(|pod| has_started(pod, target.node))
-            {
-                bail!(
-                    "the pod {} has started on the lost directory of {}: give --evict",
-                    pod.name_any(),
-                    bound.claim
-                );
+            match self.pods {
+                Pods::MayWait => bound.check_waiting(self.client, target.node).await?,
+                Pods::Refuse | Pods::Evict => {
+                    pods::check(self.client, &bound.claim, self.pods == Pods::Evict).await?
+                }
             }
         }
         Ok(())
