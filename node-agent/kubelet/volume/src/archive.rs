@@ -7,6 +7,7 @@
 
 mod format;
 mod metadata;
+pub mod mirror;
 mod pack;
 mod survey;
 mod unpack;
@@ -30,6 +31,8 @@ pub struct Counters {
     pub copied: AtomicU64,
     /// Read back.
     pub verified: AtomicU64,
+    /// What has arrived in all passes of a [`mirror`], whose `copied` includes what a pass has found unchanged.
+    pub received: AtomicU64,
 }
 
 /// Writes the tree at `root`. A failure, such as a change of the tree meanwhile, is also sent to the receiver.
@@ -44,15 +47,10 @@ pub fn send(root: &Path, out: &mut dyn Write) -> io::Result<()> {
 }
 
 fn send_tree(root: &Path, writer: &mut Writer<'_>) -> io::Result<Vec<u8>> {
-    let before = survey::run(root, writer)?;
-    writer.put(Record::Size(before.size))?;
+    let before = survey::run(root, &mut || writer.keep_alive())?;
+    writer.put(Record::Size(before.size.clone()))?;
     let digest = pack::run(root, writer, &AtomicU64::default())?;
-    if survey::run(root, writer)?.fingerprint != before.fingerprint {
-        return Err(io::Error::other(format!(
-            "{} has changed meanwhile: stop what writes to it",
-            root.display()
-        )));
-    }
+    before.check_unchanged(root, &mut || writer.keep_alive())?;
     Ok(digest)
 }
 
@@ -99,11 +97,15 @@ fn finish(reader: &mut Reader<'_>, disk: &File, root: &Path, counters: &Counters
 }
 
 fn sync_and_read(disk: &File, root: &Path, counters: &Counters) -> io::Result<Vec<u8>> {
+    while_syncing(disk, || pack::run(root, &mut Writer::new(&mut io::sink())?, &counters.verified))
+}
+
+fn while_syncing<T>(disk: &File, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     std::thread::scope(|scope| {
         let sync = std::thread::Builder::new().spawn_scoped(scope, || rustix::fs::syncfs(disk))?;
-        let digest = pack::run(root, &mut Writer::new(&mut io::sink())?, &counters.verified);
+        let found = read();
         sync.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        digest
+        found
     })
 }
 

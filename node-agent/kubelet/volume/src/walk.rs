@@ -10,7 +10,7 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, open, o
 use rustix::io::Errno;
 
 /// The levels that keep their descriptor. Deeper ones are found again through `..`, as `fts(3)` does.
-const OPEN_LEVELS: usize = 32;
+pub(crate) const OPEN_LEVELS: usize = 32;
 /// Mounts on top of each other at one place, at most.
 const MAX_STACKED_MOUNTS: usize = 64;
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
@@ -129,7 +129,7 @@ pub(crate) fn open_child(parent: BorrowedFd<'_>, name: &CStr, flags: OFlags) -> 
     openat2(parent, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_XDEV)
 }
 
-fn reopen_parent(child: BorrowedFd<'_>, expected: &Stat) -> io::Result<OwnedFd> {
+pub(crate) fn reopen_parent(child: BorrowedFd<'_>, expected: &Stat) -> io::Result<OwnedFd> {
     let parent = openat(child, c"..", DIRECTORY, Mode::empty())?;
     let found = fstat(&parent)?;
     if (found.st_dev, found.st_ino) != (expected.st_dev, expected.st_ino) {

@@ -14,7 +14,7 @@ const VERSION: u32 = 1;
 /// The most content after one record.
 pub(super) const MAX_DATA: usize = 256 << 10;
 /// The largest record, which has all extended attributes of a file.
-const MAX_RECORD: u32 = 16 << 20;
+pub(super) const MAX_RECORD: u32 = 16 << 20;
 /// How often a sender writes while it has nothing to send.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -2,14 +2,14 @@
 
 use std::ffi::{CStr, OsStr};
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 
-use rustix::fs::{self, AtFlags, FileType, Gid, Mode, Stat, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::format::{Attribute, Metadata};
-use crate::walk::proc_path;
+use crate::walk::{open_child, proc_path};
 
 /// Extended attributes that a host or its file system gives to every file by itself.
 const HOST_ATTRIBUTES: [&str; 7] = [
@@ -74,6 +74,15 @@ impl Metadata {
             last_modification: Timespec { tv_sec: self.mtime, tv_nsec: self.mtime_nsec.into() },
         };
         Ok(fs::utimensat(parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+
+    /// As [`Self::apply`] for a file that may have other attributes, also by a default ACL.
+    pub(super) fn replace(&self, parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
+        let file = open_child(parent, name, OFlags::PATH)?;
+        for Attribute { name, .. } in attributes(file.as_fd())? {
+            fs::removexattr(proc_path(file.as_fd()), name.as_slice())?;
+        }
+        self.apply(parent, name)
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::fs::{Stat, fstat};
 
-use super::format::{Size, Writer};
+use super::format::Size;
 use crate::usage::BLOCK;
 use crate::walk::{Entry, Visitor, is_directory, open_directory, walk};
 
@@ -16,19 +16,31 @@ use crate::walk::{Entry, Visitor, is_directory, open_directory, walk};
 pub(super) struct Survey {
     pub(super) size: Size,
     /// Of the change times, which every write advances and no program can set.
-    pub(super) fingerprint: u64,
+    fingerprint: u64,
 }
 
-pub(super) fn run(root: &Path, writer: &mut Writer<'_>) -> io::Result<Survey> {
+pub(super) fn run(root: &Path, keep_alive: &mut dyn FnMut() -> io::Result<()>) -> io::Result<Survey> {
     let root = open_directory(root)?;
-    let mut surveyor = Surveyor { survey: Survey::default(), writer };
+    let mut surveyor = Surveyor { survey: Survey::default(), keep_alive };
     surveyor.survey.add(&fstat(&root)?);
     walk(root.as_fd(), &mut surveyor)?;
     Ok(surveyor.survey)
 }
 
 impl Survey {
-    fn add(&mut self, stat: &Stat) {
+    /// Walks the tree again.
+    pub(super) fn check_unchanged(
+        &self,
+        root: &Path,
+        keep_alive: &mut dyn FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        if run(root, keep_alive)?.fingerprint == self.fingerprint {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("{} has changed meanwhile: stop what writes to it", root.display())))
+    }
+
+    pub(super) fn add(&mut self, stat: &Stat) {
         let mut hasher = DefaultHasher::new();
         (stat.st_size, stat.st_ctime, stat.st_ctime_nsec).hash(&mut hasher);
         self.fingerprint = self.fingerprint.wrapping_add(hasher.finish());
@@ -46,15 +58,15 @@ impl Survey {
     }
 }
 
-struct Surveyor<'a, 'w> {
+struct Surveyor<'a> {
     survey: Survey,
-    writer: &'a mut Writer<'w>,
+    keep_alive: &'a mut dyn FnMut() -> io::Result<()>,
 }
 
-impl Visitor for Surveyor<'_, '_> {
+impl Visitor for Surveyor<'_> {
     fn visit(&mut self, entry: &Entry<'_>) -> io::Result<()> {
         self.survey.add(entry.stat);
-        self.writer.keep_alive()
+        (self.keep_alive)()
     }
 
     fn mount_point(&mut self, _: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {

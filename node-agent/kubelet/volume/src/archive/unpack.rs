@@ -3,7 +3,7 @@
 use std::ffi::{CStr, CString, OsStr};
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,9 @@ impl Unpacker<'_, '_> {
                 Record::File(Name { name, link, special }) => {
                     let name = self.descend(name)?;
                     let metadata = match special {
-                        Some(metadata) => self.special_file(&name, metadata)?,
+                        Some(metadata) => {
+                            special_file(self.current.as_fd(), &name, &metadata).map(|()| metadata)?
+                        }
                         None => self.regular_file(&name)?,
                     };
                     metadata.apply(self.current.as_fd(), &name)?;
@@ -83,25 +85,9 @@ impl Unpacker<'_, '_> {
         }
     }
 
-    /// Checks that a name is one component, and adds it to the path.
+    /// Adds a name to the path.
     fn descend(&mut self, name: Vec<u8>) -> io::Result<CString> {
-        if matches!(&name[..], b"" | b"." | b"..") || name.contains(&b'/') {
-            return Err(invalid());
-        }
-        self.path.push(OsStr::from_bytes(&name));
-        CString::new(name).map_err(|_| invalid())
-    }
-
-    fn special_file(&self, name: &CStr, metadata: Metadata) -> io::Result<Metadata> {
-        match metadata.kind() {
-            FileType::Symlink => fs::symlinkat(metadata.target.as_slice(), &self.current, name)?,
-            kind
-            @ (FileType::Fifo | FileType::Socket | FileType::CharacterDevice | FileType::BlockDevice) => {
-                fs::mknodat(&self.current, name, kind, Mode::empty(), metadata.device)?;
-            }
-            FileType::RegularFile | FileType::Directory | FileType::Unknown => return Err(invalid()),
-        }
-        Ok(metadata)
+        component(&name).inspect(|_| self.path.push(OsStr::from_bytes(&name)))
     }
 
     fn regular_file(&mut self, name: &CStr) -> io::Result<Metadata> {
@@ -119,5 +105,24 @@ impl Unpacker<'_, '_> {
             file.set_len(metadata.size)?;
         }
         Ok(metadata)
+    }
+}
+
+/// Checks that a name is one component of a path.
+pub(super) fn component(name: &[u8]) -> io::Result<CString> {
+    if matches!(name, b"" | b"." | b"..") || name.contains(&b'/') {
+        return Err(invalid());
+    }
+    CString::new(name).map_err(|_| invalid())
+}
+
+/// Creates anything but a regular file or a directory.
+pub(super) fn special_file(parent: BorrowedFd<'_>, name: &CStr, metadata: &Metadata) -> io::Result<()> {
+    match metadata.kind() {
+        FileType::Symlink => Ok(fs::symlinkat(metadata.target.as_slice(), parent, name)?),
+        kind @ (FileType::Fifo | FileType::Socket | FileType::CharacterDevice | FileType::BlockDevice) => {
+            Ok(fs::mknodat(parent, name, kind, Mode::empty(), metadata.device)?)
+        }
+        FileType::RegularFile | FileType::Directory | FileType::Unknown => Err(invalid()),
     }
 }
