@@ -27,8 +27,8 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::timeout;
 
 use super::{
-    Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, LogOptions, Refusal,
-    Running,
+    Body, ByteStream, CommandIo, Connection, ContainerName, Containers, Document, LogOptions, PeerConnection,
+    Refusal, Running,
 };
 use crate::RuntimeOption;
 use crate::component::Context;
@@ -251,6 +251,10 @@ impl Containers for WithProbes {
 
     fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
         self.containers.post(uri, body)
+    }
+
+    fn serve_peer(&self, connection: PeerConnection) -> BoxFuture<'_, std::io::Result<()>> {
+        self.containers.serve_peer(connection)
     }
 }
 
