@@ -115,9 +115,10 @@ pub(crate) async fn get_from_node(api: &Api, node: &str, target: &str) -> Result
     Ok(nodes::send(api, node, request).await?.into_body())
 }
 
-/// Posts to a path of a node's agent. The errors are those of [`get_from_node`].
+/// Posts to a node's agent, as through `nodes/NAME/proxy`. The errors are those of [`get_from_node`].
 pub(crate) async fn post_to_agent(api: &Api, node: &str, path: &str, body: Body) -> Result<Body, Failure> {
-    let request = http::Request::post(format!("http://{node}{path}")).body(body).map_err(Status::internal)?;
+    let request = http::Request::post(format!("http://{node}{}{path}", streams::OWN));
+    let request = request.body(body).map_err(Status::internal)?;
     Ok(nodes::send(api, node, request).await?.into_body())
 }
 

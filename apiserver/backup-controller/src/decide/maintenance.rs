@@ -64,7 +64,10 @@ impl Pass<'_> {
         let is_full =
             self.status.tasks().filter_map(|it| it.failure.as_ref()).any(|it| Cause::of(it).is(Reason::Full));
         // After a failure, snapshots may have been forgotten and their data not pruned.
-        if !ids.is_empty() || is_full || self.status.maintenance.failure.is_some() {
+        let has_failed = self.status.maintenance.failure.as_ref().is_some_and(|it| it.attempts > 0);
+        if ids.is_empty() && !is_full && !has_failed {
+            self.status.maintenance.failure = None;
+        } else {
             let prune = is_full || !self.has_upload_to_resume();
             self.start(&[Part::Maintenance], node, PRUNING, Task::Forget { ids, prune });
         }
