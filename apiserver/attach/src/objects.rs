@@ -30,6 +30,7 @@ pub(crate) struct Pod {
     pub(crate) created: Option<Timestamp>,
     /// Whether a container has started, which proves that its node has mounted its volumes.
     pub(crate) has_started: bool,
+    pub(crate) is_terminating: bool,
     pub(crate) claims: BTreeSet<ClaimKey>,
     /// Those of `claims` that the pod must own.
     pub(crate) ephemeral: BTreeSet<ClaimKey>,
@@ -69,6 +70,7 @@ impl Pod {
             node: spec.node_name.into(),
             created: time(object.meta.creation_timestamp.as_deref()),
             has_started: status.phase == "Running" || states.iter().any(|state| state.waiting.is_none()),
+            is_terminating: object.meta.is_terminating(),
             claims: &claims | &ephemeral,
             ephemeral,
         }))

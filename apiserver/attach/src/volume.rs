@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Consumer};
 use crate::name::VolumeName;
-use crate::objects::Attachment;
+use crate::objects::{Attachment, Health};
 use crate::plan::{Event, Plan};
 
 /// How long an attacher may be silent before that is reported. It may still answer later.
@@ -37,6 +37,8 @@ pub(crate) fn decide(cluster: &Cluster, volume: &VolumeName, now: Timestamp) -> 
                 event.time = time;
                 plan.events.push(event);
             }
+        } else if pod.is_terminating && cluster.nodes[&pod.node].health != Health::Ready {
+            // Longhorn deletes the attachment of such a pod, and then the pod once it finds none.
         } else if pod.node == *first || !cluster.is_exclusive(volume) {
             plan.on_failure.push(failed(""));
             if attaching.insert(&pod.node) {

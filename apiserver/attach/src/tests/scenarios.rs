@@ -95,6 +95,19 @@ fn an_attachment_that_is_deleted_under_a_running_pod_comes_back_there() {
 }
 
 #[test]
+fn a_driver_can_release_a_terminating_pod_of_a_silent_node() {
+    let mut world = contended();
+    world.put("pods", "b", json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}}));
+    for (ready, attached) in [("True", "b"), ("Unknown", "")] {
+        world.set_condition("b", json!({"type": "Ready", "status": ready}));
+        world.put(ATTACHMENTS, &attachment("b"), Value::Null);
+        world.assert_settles_on(3600, attached);
+    }
+    world.put("pods", "b", Value::Null);
+    world.assert_settles_on(0, "a");
+}
+
+#[test]
 fn a_mount_that_a_backup_does_not_know_keeps_other_nodes_from_mounting() {
     let mut world = contended();
     world.set_in_use("c", true);
