@@ -1,6 +1,7 @@
 //! What the executor asks of a controller, and what it gives to one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -30,6 +31,9 @@ pub(super) trait Controller: Send {
 
     /// Queues the keys that wait for the content of aggregated API servers.
     fn on_backend_change(&mut self, _cx: &Context<'_>, _queue: &mut WorkQueue) {}
+
+    /// Takes a time up to now in which this server could store nothing.
+    fn on_stall(&mut self, _stall: Duration) {}
 
     /// Decides on a key. The view has all writes of the key's earlier syncs, and no two syncs of a key overlap.
     fn sync(&mut self, cx: &Context<'_>, key: &ObjectKey) -> Work;

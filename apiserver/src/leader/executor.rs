@@ -193,6 +193,7 @@ impl Executor {
         // Without probes, a time without writes is no stall.
         if let Some(stall) = self.stalls.check(has_written).filter(|_| index.expects_heartbeats()) {
             index.record_stall(stall.try_into().unwrap_or(SignedDuration::MAX), now);
+            self.entries.iter_mut().for_each(|entry| entry.controller.on_stall(stall));
         }
     }
 

@@ -8,6 +8,8 @@ mod cluster;
 mod driver;
 #[path = "csi/features.rs"]
 mod features;
+#[path = "csi/fencing.rs"]
+mod fencing;
 #[path = "csi/interruptions.rs"]
 mod interruptions;
 #[path = "csi/objects.rs"]

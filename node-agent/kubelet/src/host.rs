@@ -12,6 +12,7 @@ use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
 use tokio::sync::watch;
 
+use crate::fence::Renewals;
 use crate::freeze::FreezeLock;
 use crate::images::Images;
 use crate::metrics::KubeletMetrics;
@@ -44,6 +45,8 @@ pub(crate) struct Host {
     pub(crate) metrics: KubeletMetrics,
     pub(crate) starts: StartQueue,
     pub(crate) freezes: FreezeLock,
+    pub(crate) renewals: Renewals,
+    pub(crate) watchdog_device: Option<PathBuf>,
     pub(crate) state_dir: PathBuf,
     /// The node's internal addresses.
     pub(crate) ips: watch::Receiver<Vec<IpAddr>>,

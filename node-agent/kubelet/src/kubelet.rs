@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::eviction::{Eviction, Pressure, Signal};
+use crate::fence::Renewals;
 use crate::freeze::FreezeLock;
 use crate::host::{Host, PODS};
 use crate::images::Images;
@@ -113,6 +114,12 @@ impl Kubelet {
         let (pressure, mut pressures) = watch::channel(Pressure::default());
         let (host, pods) = self.start(&pressures).await;
         tracing::info!(runtime = host.runtime.version(), "running pods");
+        // A task of its own: fenced pods end if anything holds it up.
+        let renewing = host.clone();
+        let _renewals =
+            AbortOnDropHandle::new(tokio::spawn(
+                async move { renewing.renewals.run(&renewing.client).await },
+            ));
         if let Err(error) = machine::lower_oom_score(Path::new("/proc/self/oom_score_adj")) {
             tracing::debug!(%error, "failed to lower the agent's OOM score, keeping it");
         }
@@ -223,6 +230,8 @@ impl Kubelet {
             table,
             metrics: KubeletMetrics::default(),
             freezes: FreezeLock::default(),
+            renewals: Renewals::default(),
+            watchdog_device: self.config.options.watchdog_device.clone(),
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
             stopped_claims: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),

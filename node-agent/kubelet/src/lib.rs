@@ -14,6 +14,7 @@ mod options;
 mod admission;
 mod checkpoint;
 mod cluster_dns;
+mod fence;
 mod freeze;
 mod host;
 mod offline;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm, PersistentVolume, Pod, PodSpec, Volume};
 use litek8s_podspec::failover::may_run_twice;
+use litek8s_podspec::fence::is_acknowledged;
 
 use crate::pod::{is_written, pod_spec};
 
@@ -22,6 +23,8 @@ pub(crate) enum Hold {
     OtherNode,
     #[error("its restart policy is Never, and it may have run already")]
     RunsOnce,
+    #[error("it is fenced, and runs only with a lease")]
+    Fenced,
     #[error("a replacement on another node may be writing to its volume {0:?}")]
     SharedVolume(String),
     #[error("its CSI volume {0:?} may have been given to another node")]
@@ -50,6 +53,9 @@ impl SavedPod<'_> {
         }
         if spec.restart_policy.as_deref() == Some("Never") {
             return Some(Hold::RunsOnce);
+        }
+        if is_acknowledged(self.pod) {
+            return Some(Hold::Fenced);
         }
         let volumes = || spec.volumes.iter().flatten();
         if let Some(volume) = volumes().find(|volume| self.is_csi_claim(volume)) {
@@ -105,7 +111,7 @@ fn selects_one_node(spec: &PodSpec) -> bool {
 }
 
 /// That node is this one: it has admitted the pod.
-fn names_one_node(selector: &NodeSelector) -> bool {
+pub(crate) fn names_one_node(selector: &NodeSelector) -> bool {
     let mut names = selector.node_selector_terms.iter().map(only_name);
     names.next().flatten().is_some_and(|first| names.all(|name| name == Some(first)))
 }

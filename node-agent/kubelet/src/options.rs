@@ -59,6 +59,9 @@ pub struct Options {
     /// The networks that may connect to that port besides the cluster's nodes and pods [default: all private ones]
     #[arg(long, value_name = "CIDR,...", value_delimiter = ',')]
     pub kubelet_allow_from: Option<Vec<ipnet::IpNet>>,
+    /// A watchdog, such as /dev/watchdog, that resets this machine if a fenced pod outlives its lease
+    #[arg(long, value_name = "PATH", value_parser = absolute)]
+    pub watchdog_device: Option<PathBuf>,
     /// Where images come from
     #[command(flatten)]
     pub images: ImageArgs,
@@ -78,6 +81,7 @@ impl Options {
             kubelet_root_dir: root::DEFAULT.into(),
             kubelet_port: KUBELET_PORT,
             kubelet_allow_from: None,
+            watchdog_device: None,
             images: ImageArgs::default(),
         }
     }

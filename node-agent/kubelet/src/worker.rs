@@ -29,6 +29,7 @@ use tracing::Instrument;
 
 use crate::checkpoint;
 use crate::devices;
+use crate::fence::{self, Fence};
 use crate::host::Host;
 use crate::offline::{Hold, is_preassigned};
 use crate::pod::{PodContext, name, namespace, uid};
@@ -84,6 +85,9 @@ pub(crate) struct Worker {
     /// Held while something of the sandbox is removed, so that removals happen one after another.
     removal: Arc<Mutex<()>>,
     volumes: PodVolumes,
+    /// Whether this agent has set them up.
+    has_volumes: bool,
+    fence: Option<Fence>,
     /// Empty once a container has run.
     earlier: EarlierPods,
     release: Release,
@@ -143,6 +147,8 @@ impl Worker {
             sandbox,
             removal: Arc::default(),
             volumes,
+            has_volumes: false,
+            fence: None,
             earlier: EarlierPods::default(),
             release: Release::NotDue,
             terminating: CancellationToken::new(),
@@ -155,6 +161,7 @@ impl Worker {
 
     /// Tells the worker of an event before it runs.
     pub(crate) fn handle(&mut self, event: Event) {
+        self.has_volumes |= event == Event::VolumesReady(Ok(()));
         self.state.handle(&self.desired.pod, event, Timestamp::now());
     }
 
@@ -181,6 +188,7 @@ impl Worker {
         let mut host_ips = self.host.ips.clone();
         let (network, uid) = (self.host.network.clone(), uid(&self.desired.pod).to_owned());
         loop {
+            self.update_fence();
             self.observe().await;
             if self.state.instances().next().is_some() {
                 self.earlier = EarlierPods::default();
@@ -205,6 +213,7 @@ impl Worker {
                 },
                 Some(event) = self.events.1.recv() => self.state.handle(&self.desired.pod, event, Timestamp::now()),
                 () = changed(&mut self.sandbox_status) => {}
+                Some(()) = OptionFuture::from(self.fence.as_mut().map(Fence::changed)) => {}
                 Some(()) = address_lost => self.state.replace_sandbox(&self.desired.pod, Timestamp::now()),
                 Ok(()) = host_ips.changed() => {}
                 Ok(()) = images.changed() => self.retry_pulls(),
@@ -230,6 +239,21 @@ impl Worker {
         slot
     }
 
+    /// Comes before each step, so that the fence knows a sandbox before a container starts in it.
+    fn update_fence(&mut self) {
+        let input = fence::Input {
+            pod: self.desired.pod.clone(),
+            source: self.desired.source,
+            sandbox: self.sandbox.clone(),
+            volumes: self.has_volumes.then(|| self.volumes.clone()),
+        };
+        match &self.fence {
+            _ if self.state.is_finished() => self.fence = None,
+            Some(fence) => fence.update(input),
+            None => self.fence = Fence::start(&self.host, input),
+        }
+    }
+
     /// One step of the state machine. Returns the time until the next one is due.
     ///
     /// The order is what makes a restart of the agent harmless: the state is stored before its actions begin, and
@@ -246,6 +270,7 @@ impl Worker {
         };
         let mut status = self.state.status(&pod, context, now);
         self.host.devices.report(uid(&pod), self.status.as_ref(), &mut status);
+        self.fence.iter().for_each(|fence| fence.report(&mut status));
         self.store(&status, &plan.actions).await;
         for action in plan.actions {
             self.execute(action);
@@ -288,6 +313,8 @@ impl Worker {
         let waiting = statuses()
             .find_map(|status| status.state.as_ref()?.waiting.as_ref())
             .map(|waiting| waiting.message.clone().or(waiting.reason.clone()).unwrap_or_default());
+        let hold =
+            self.hold.clone().or(self.fence.as_ref().is_some_and(Fence::is_waiting).then_some(Hold::Fenced));
         self.host.table.publish(PodView {
             pod: self.desired.pod.clone(),
             start_time: status.start_time.as_ref().map(|time| time.0),
@@ -299,7 +326,7 @@ impl Worker {
                 terminating: self.state.is_terminating(),
                 finished: self.state.is_finished(),
             },
-            waiting: self.hold.as_ref().map(|hold| format!("waits for a server: {hold}")).or(waiting),
+            waiting: hold.map(|hold| format!("waits for a server: {hold}")).or(waiting),
             events: self.events.0.clone(),
         });
     }

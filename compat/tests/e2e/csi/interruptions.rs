@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::cluster::CsiCluster;
 use super::driver::{ATTACH, DETACH, EXPAND, Fault, PUBLISH, STAGE, UNPUBLISH, UNSTAGE, subjects};
+use super::fencing::{application, await_runs};
 use super::objects::{block, pod, writer, writers};
 use super::{NODE_1, NODE_2};
 
@@ -77,22 +78,25 @@ async fn at_every_step(csi: &CsiCluster, interruption: Interruption) -> Result<(
     csi.remove_all()
 }
 
-/// Its volume moves only with the taint. Then it boots without a server, and still has the volume's pod on its disk.
+/// Its volumes move only with the taint or a fence. Then it boots without a server, and still has their pods on its disk.
 async fn lost_node(csi: &CsiCluster) -> Result<()> {
     let lab = &csi.cluster.lab;
     let mut objects = writers(&["staying", "moving"], &NODE_2);
     objects[1]["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
     objects.insert(0, pod("plain", &NODE_2, &[]));
+    objects.extend(application("StatefulSet", "fenced", "ext4"));
     csi.create(&objects)?;
     csi.await_running(&["plain", "staying", "moving"])?;
     csi.cluster.pod("staying").shell("echo kept >/staying/file; sync /staying/file")?;
     csi.create(&[writer("successor", &NODE_1, "moving")])?;
     csi.await_event("successor", "FailedAttachVolume", "Multi-Attach error")?;
+    await_runs(csi, "fenced", &NODE_2, "Lease")?;
     csi.on_node(&NODE_2, "sync -f /var/lib/kubelet")?;
 
     lab.power_off(&NODE_2).await?;
     csi.delete(&["moving"])?;
     csi.await_value(&["node/node-2"], r#"{.status.conditions[?(@.type=="Ready")].status}"#, "Unknown")?;
+    ensure!(await_runs(csi, "fenced", &NODE_1, "Lease")? >= 2, "the first pod's lines are lost");
     tokio::time::sleep(OBSERVATION).await;
     ensure!(csi.driver.calls("moving", DETACH)?.is_empty(), "it was detached on a guess");
     csi.kubectl(&["taint", "node", "node-2", OUT_OF_SERVICE])?;
@@ -109,7 +113,7 @@ async fn lost_node(csi: &CsiCluster) -> Result<()> {
     })?;
     tokio::time::sleep(OBSERVATION).await;
     let running = lab.running_pods(&NODE_2)?;
-    ensure!(!running.contains_key("moving") && !running.contains_key("staying"), "{running:?}");
+    ensure!(["moving", "staying", "fenced-0"].iter().all(|pod| !running.contains_key(*pod)), "{running:?}");
 
     lab.revive_server().await?;
     csi.cluster.pod("staying").await_output("cat /staying/file", "kept\n")?;

@@ -175,6 +175,12 @@ impl Manager {
         pods
     }
 
+    /// The paths of those of a pod's volumes that were attached to this node, and so can be taken from it.
+    pub fn attached(&self, pod_uid: &str) -> Vec<PathBuf> {
+        let targets = self.0.table.targets_of(pod_uid).into_iter();
+        targets.filter(|(entry, ..)| entry.record.borrow().attached).map(|(_, path, _)| path).collect()
+    }
+
     /// The statistics of those of a pod's volumes whose drivers give any. It waits for at most two seconds.
     pub async fn stats(&self, pod_uid: &str) -> Vec<VolumeStats> {
         let mut calls = Vec::new();

@@ -14,6 +14,7 @@ use tracing::Instrument;
 use super::operations::Operations;
 use super::{Release, Worker};
 use crate::config::stop_signal;
+use crate::fence::Fence;
 use crate::pod::uid;
 
 /// The result of a task.
@@ -60,12 +61,14 @@ impl Worker {
             sandbox: self.sandbox.clone(),
             volumes: self.volumes.clone(),
             earlier: self.earlier.clone(),
+            fence: self.fence.as_ref().map(Fence::gate).unwrap_or_default(),
             removal: self.removal.clone(),
             terminating: self.terminating.clone(),
         };
         match action {
             Action::Record(_) => {}
             Action::SetUpVolumes => self.spawn(Some(TaskKey::Volumes), async move {
+                node.fence.volumes().await;
                 drop(node.host.freezes.begin_start(&node.pod).await);
                 Done::from(match node.set_up_volumes().await {
                     Err(failure) if failure.reason == litek8s_csi::Error::ATTACHMENT_LIMIT => {
@@ -85,6 +88,9 @@ impl Worker {
                 let container = self.container(&container);
                 let last = self.last_image(&container);
                 self.spawn(Some(key), async move {
+                    // A pull during the outage that has ended a lease would fail, and back off for minutes.
+                    OptionFuture::from(node.sandbox.as_ref().map(|sandbox| node.fence.containers(sandbox)))
+                        .await;
                     let image = match last {
                         Some(image) => Ok(image),
                         None => node.pull(&container).await,

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
+use litek8s_podspec::fence::is_acknowledged;
 use tokio::sync::watch;
 
-use super::Desired;
+use super::{Desired, Source};
 use crate::pod::{is_ending, uid};
 use crate::table::PodTable;
 use crate::volume_conflict::{conflict, same_storage, share_storage};
@@ -62,7 +63,9 @@ impl EarlierPods {
 fn has_stopped(pod: &watch::Receiver<Desired>, table: &PodTable) -> bool {
     let is_removed = pod.has_changed().is_err();
     let progress = table.progress(uid(&pod.borrow().pod));
-    is_removed || (progress.terminating && progress.stopped)
+    // Its volume may have been detached and used elsewhere, so nothing of its mounts may be used again.
+    let may_be_released = is_acknowledged(&pod.borrow().pod) && pod.borrow().source == Source::Gone;
+    is_removed || (progress.terminating && progress.stopped && !may_be_released)
 }
 
 /// The names of a pod's volumes that another pod has set up, and has not stopped using.

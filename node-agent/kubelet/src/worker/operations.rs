@@ -21,6 +21,7 @@ use super::earlier_pods::shared_volumes;
 use crate::config;
 use crate::devices;
 use crate::eviction::check_not_stopped;
+use crate::fence::Gate;
 use crate::host::Host;
 use crate::images::note_volume_images;
 use crate::log_files;
@@ -33,6 +34,7 @@ use crate::volumes::{self, PodVolumes};
 const START_ERROR: i32 = 128;
 const CREATE_ERROR: &str = "CreateContainerError";
 const MOUNT_ERROR: &str = "FailedMount";
+const POD_ENDED: &str = "the pod ended before the container was created";
 const NO_SANDBOX: &str = "the pod's sandbox is gone";
 /// How long a pod that is ending waits for the configuration of a container, which may hang in a volume.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +47,7 @@ pub(super) struct Operations {
     pub(super) sandbox: Option<Sandbox>,
     pub(super) volumes: PodVolumes,
     pub(super) earlier: EarlierPods,
+    pub(super) fence: Gate,
     pub(super) removal: Arc<Mutex<()>>,
     pub(super) terminating: CancellationToken,
 }
@@ -155,6 +158,11 @@ impl Operations {
         let (Some(sandbox), Some(image)) = (&self.sandbox, &image) else {
             return refused(Failure::new(CREATE_ERROR, NO_SANDBOX));
         };
+        tokio::select! {
+            biased;
+            () = self.fence.containers(sandbox) => {}
+            () = self.terminating.cancelled() => return refused(Failure::new(CREATE_ERROR, POD_ENDED)),
+        }
         let _no_freeze = self.host.freezes.begin_start(&self.pod).await;
         let abandoned = async {
             self.terminating.cancelled().await;
@@ -162,7 +170,7 @@ impl Operations {
         };
         let spec = tokio::select! {
             spec = self.container_spec(container, image, &id, restart_count, target) => spec,
-            () = abandoned => Err(Failure::new(CREATE_ERROR, "the pod ended before the container was created")),
+            () = abandoned => Err(Failure::new(CREATE_ERROR, POD_ENDED)),
         };
         let spec = match spec {
             Ok(spec) => spec,
