@@ -9,6 +9,7 @@ What stands in for the reader's world:
 - Images of Debian's BusyBox and Redis and of conda-forge's Traefik, under the names of Docker Hub's.
 - pebble, for Let's Encrypt. It fetches the HTTP challenge from the VM, and curl trusts only pebble's root.
 - curl's `resolve`, for the DNS record.
+- `cp`, for `scp`. The VM's images outlast its disk, since there is no registry to pull them from again.
 
 The machines have the pages' names and addresses. Only the texts in `VALUES` are replaced.
 """
@@ -18,6 +19,7 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import sys
 from pathlib import Path
 
@@ -95,8 +97,12 @@ class Reader:
         record = f"resolve {NAME}:443:{VM}" if place == "the internet" else ""
         (files / ".curlrc").write_text(f"cacert root.pem\n{record}\n")
         variables = [f"HOME={files}", f"PATH={files}:{os.environ['PATH']}", "KUBECONFIG=admin.conf"]
-        with contextlib.nullcontext() if place == "the VM" else inside(self.cluster.network(CLIENTS[place])):
-            output = run("env", "-i", f"--chdir={files}", *variables, "timeout", "300", "bash", "-ec", script)
+        machine = []
+        if place in HOME_NODES:
+            machine = [self.cluster.binary, "dev", "exec", "--name", self.cluster.name, MEMBERS[place], "--"]
+            script = f"mkdir -p {place}; cd {place}\n" + with_values(script, {"scp ": "cp ", "root@SERVER:dist": ".."})
+        with inside(self.cluster.network(CLIENTS[place])) if place in CLIENTS else contextlib.nullcontext():
+            output = run(*machine, "env", "-i", f"--chdir={files}", *variables, "timeout", "300", "bash", "-ec", script)
         print(output, flush=True)
         return output
 
@@ -119,9 +125,41 @@ class Reader:
         return nodes
 
 
+def erase(directory: Path, keep: str = "") -> None:
+    for path in directory.iterdir():
+        if path.is_symlink() or not path.is_dir():
+            path.unlink()
+        elif path.name != keep:
+            shutil.rmtree(path)
+
+
+def lose_the_disk(reader: Reader, blocks: list[tuple[str, str]]) -> None:
+    """All of the section runs after the loss, as it would after an accident."""
+    cluster = reader.cluster
+    disk, data = Path(f"/var/lib/litek8s-dev/{cluster.name}/server"), Path(f"/run/litek8s/dev/{cluster.name}/server")
+    cluster.set_power("server", on=False)
+    erase(data)
+    erase(disk, keep="agent")
+    erase(disk / "agent", keep="images")
+    (cluster.directory / "backup-password").unlink()
+
+    *at_home, (place, script), restore, request = blocks
+    reader.follow(at_home)
+    [command] = [line for line in script.splitlines() if "install" not in line]
+    reader.type(place, f"{command} --data-dir {data} --node-name cloud-vm")
+    cluster.set_power("server", on=True)
+    eventually("the server", lambda: cluster.kubectl("get", "backupconfig/default"))
+    reader.follow([restore])
+    # Each retry of the request may count, so a rising count alone would prove nothing.
+    query = ["exec", "deployment/redis", "--", "redis-cli", "GET", "visits"]
+    count = eventually("Redis", lambda: int(cluster.kubectl(*query)), interval=1)
+    assert count >= reader.visits, f"the count is {count}, and was {reader.visits}"
+    reader.follow([request])
+
+
 def test(cluster, is_long):
     reader = Reader(cluster)
-    *setup, at_home, unplugged, plugged_in = steps()
+    *setup, at_home, unplugged, plugged_in, backed_up, lost = steps()
     requests = [block for block in unplugged if block[0] in CLIENTS]
     for step in setup:
         reader.follow(step)
@@ -153,13 +191,14 @@ def test(cluster, is_long):
     wait_for(f"{holder} to serve again", lambda: holder in reader.follow(requests), interval=1)
     doctor = "litek8s doctor ingress/counter"
     eventually("no finding", lambda: expect_no_finding(reader.type("the VM", doctor)), 60, interval=2)
-    if not is_long:
-        return
+    if is_long:
+        # The last section's claim about the VM's power. Its disk loses what was not synced.
+        reader.follow(requests)
+        cluster.dev("reboot", "server")
+        eventually("the VM to serve again", lambda: reader.follow(requests))
 
-    # The last section's claim about the VM's power. Its disk loses what was not synced.
-    reader.follow(requests)
-    cluster.dev("reboot", "server")
-    eventually("the VM to serve again", lambda: reader.follow(requests))
+    reader.follow(backed_up)
+    lose_the_disk(reader, lost)
 
 
 def main():
