@@ -3,6 +3,8 @@
 //! A test applies all of its manifests at once and then checks one scenario after another, so that scenarios share a
 //! cluster and wait for their timers at the same time.
 
+#[path = "containers/backup_repository.rs"]
+mod backup_repository;
 #[path = "containers/bad_images.rs"]
 mod bad_images;
 #[path = "containers/bad_input.rs"]
