@@ -4,6 +4,7 @@ use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -15,6 +16,11 @@ use litek8s_volume::mirror::Mirror;
 use super::{Source, Workload};
 use crate::restic::Restic;
 use crate::upload::{Event, Upload};
+
+/// Files of this size are watched for that long, to see whether they are busy.
+const LARGE_FILE: i64 = 128 << 20;
+const WATCH_TIME: Duration = Duration::from_secs(1);
+const MAX_EXCLUDED: usize = 100;
 
 pub(super) struct Partial<'a> {
     restic: &'a Restic,
@@ -51,17 +57,22 @@ impl<'a> Partial<'a> {
     ) -> Result<Self, Failure> {
         let (id, baseline, survey, unreadable) = Default::default();
         let mut this = Self { restic, source, workload, id, baseline, survey, unreadable };
-        (this.survey, this.baseline) = this.scan(&|_| Ok(()))?;
+        let mut has_large_file = false;
+        (this.survey, this.baseline) = this.scan(&mut |entry| {
+            has_large_file |= entry.stat.st_size >= LARGE_FILE;
+            Ok(())
+        })?;
         let total = this.survey.length;
         let progress = &|done| workload.report(Progress::new(Phase::Uploading, done, total.max(done)));
         progress(0);
+        let excluded = if has_large_file { this.exclude_busy_files()? } else { Vec::new() };
         let mut tags = source.tags.clone();
         tags.complete = false;
         let upload = Upload {
             directory: &source.directory,
             path: &claim_path(&tags.claim),
             tags: &tags,
-            options: &[],
+            options: &Vec::from_iter(excluded.iter().map(String::as_str)),
             progress,
         };
         this.id = upload.run(restic, &mut |event| {
@@ -75,11 +86,25 @@ impl<'a> Partial<'a> {
         Ok(this)
     }
 
+    /// The options that leave out the large files that have changed already. restic will read their copies.
+    fn exclude_busy_files(&self) -> Result<Vec<String>, Failure> {
+        std::thread::sleep(WATCH_TIME);
+        let (root, mut options) = (claim_path(&self.source.tags.claim), Vec::new());
+        self.scan(&mut |entry| {
+            if entry.stat.st_size >= LARGE_FILE && options.len() < MAX_EXCLUDED {
+                let literal = entry.path.to_str().filter(|path| !path.contains(['*', '?', '[', ']', '\\']));
+                options.extend(literal.map(|path| format!("--exclude={root}/{path}")));
+            }
+            Ok(())
+        })?;
+        Ok(options)
+    }
+
     /// The next backup has this snapshot as its parent, and restic trusts equal times. A file that was written through a mapping
     /// after restic had read it may still have them, so they are changed, durably, before the snapshot exists.
     fn touch_changed(&self) -> Result<Survey, Failure> {
         std::thread::sleep(changes::CLOCK_TICK);
-        let (survey, _) = self.scan(&|entry| entry.touch())?;
+        let (survey, _) = self.scan(&mut |entry| entry.touch())?;
         if survey.has_changed {
             let sync = || Ok(rustix::fs::syncfs(File::open(&self.source.directory)?)?);
             sync().map_err(|error| self.source.failure(error))?;
@@ -99,7 +124,7 @@ impl<'a> Partial<'a> {
                 Event::Unreadable(_) => true,
                 Event::AllRead => {
                     // A file that vanishes during the scan is not shown as changed.
-                    let (survey, _) = self.scan(&|_| Ok(()))?;
+                    let (survey, _) = self.scan(&mut |_| Ok(()))?;
                     survey.has_changed || survey.inodes != self.survey.inodes
                 }
             };
@@ -162,7 +187,7 @@ impl<'a> Partial<'a> {
 
     fn scan(
         &self,
-        on_changed_file: &dyn Fn(&Entry<'_>) -> io::Result<()>,
+        on_changed_file: &mut dyn FnMut(&Entry<'_>) -> io::Result<()>,
     ) -> Result<(Survey, Baseline), Failure> {
         let mut survey = Survey::default();
         let baseline = changes::scan(&self.source.directory, Writers::Running, &mut |entry| {

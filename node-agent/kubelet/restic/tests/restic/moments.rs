@@ -88,6 +88,19 @@ mod long {
     }
 
     #[test]
+    fn a_large_busy_file_is_read_once() {
+        let fixture = Fixture::new("truncate -s 128M busy quiet");
+        fixture
+            .back_up(&mut |step| drop(fixture.shell(&format!("test {step} != Uploading || echo 1 >> busy"))))
+            .unwrap();
+        assert_eq!(
+            fixture.shell("restic ls -q latest --tag partial | grep -o 'data/[a-z]*$'"),
+            "data/quiet\n"
+        );
+        assert_eq!(fixture.restored(), fixture.shell(DESCRIBE));
+    }
+
+    #[test]
     fn a_million_small_files_and_a_busy_one() {
         let fixture =
             Fixture::new("for d in $(seq 1000); do mkdir $d; seq 1000 | split -l 1 -a 3 - $d/; done");
