@@ -1,0 +1,147 @@
+"""Measures the backup of a busy claim beside plain restic. Writes backups.md; asserts no speed."""
+
+import argparse
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+from harness.objects import manifest
+from harness.processes import mebibytes
+from harness.programs import run
+from harness.report import RATIO_HEADER, cells, number, parse_options, ratio_row, write_result
+from pod_api import PodApi
+from pod_node import Node, running
+from volume_objects import create_claims, pod_spec
+
+PASSWORD = "the-password-of-the-benchmark"
+CONFIGS = "/apis/litek8s.dev/v1/backupconfigs"
+SAMPLE_INTERVAL = 0.05
+# How many times the bytes of the small claim the large one has.
+GROWTH = 10
+
+
+@dataclass(frozen=True)
+class Sample:
+    seconds: float
+    agent_mib: float
+    frozen: float = 0
+
+
+class Backups:
+    def __init__(self, node: Node, folder: Path) -> None:
+        self._node, self._api, self._folder = node, PodApi(node.kubeconfig), folder
+        self._environment = os.environ | {
+            "KUBECONFIG": str(node.kubeconfig),
+            "RESTIC_PASSWORD": PASSWORD,
+            "RESTIC_REPOSITORY": str(folder / "repository"),
+            "RESTIC_CACHE_DIR": str(folder / "cache"),
+        }
+        [self._agent] = node.daemons("agent")
+        self._measure("restic", "init", "--repo", folder / "empty")
+        self.empty_repository()
+        password = f"--from-literal=RESTIC_PASSWORD={PASSWORD}"
+        node.kubectl("create", "secret", "generic", "backup", "--namespace=kube-system", password)
+        spec = {"repository": str(folder / "repository"), "node": "node-1", "suspend": True}
+        self._api.connect().send("POST", CONFIGS, manifest("litek8s.dev/v1/BackupConfig", "default", spec))
+
+    def empty_repository(self) -> None:
+        """Always with the same key, whose derivation is a part of every run of restic."""
+        shutil.rmtree(self._folder / "repository", ignore_errors=True)
+        shutil.copytree(self._folder / "empty", self._folder / "repository")
+
+    def start(self, claim: str, total: int, busy: int, file_size: int) -> None:
+        """A pod that keeps overwriting the first `busy` MB of its first file. All sizes are in MB."""
+        create_claims(self._api, [claim], "local-path", f"{total}M")
+        self._api.start_specs({claim: pod_spec([claim])})
+        random = "dd if=/dev/urandom bs=100000 conv=notrunc 2>/dev/null"
+        fill = f"for n in $(seq {max(total // file_size, 1)}); do {random} of=$n count={file_size * 10}; done"
+        write = f"while sleep 0.05; do {random} of=1 count=1 seek=$((RANDOM % {busy * 10})); done"
+        script = f"cd /{claim}; {fill}; sync -f .; ({write}) >/dev/null 2>&1 &"
+        self._node.kubectl("exec", claim, "--", "sh", "-ec", script)
+
+    def stop(self, claim: str) -> None:
+        self._api.delete([claim])
+
+    def ours(self, claim: str) -> Sample:
+        sample = self._measure(self._node.binary, "backup", "run", f"default/{claim}")
+        backup = self._node.kubectl_get("backupconfig/default")["status"]["claims"][f"default/{claim}"]["lastBackup"]
+        return Sample(sample.seconds, sample.agent_mib, backup["frozenMilliseconds"] / 1000)
+
+    def plain(self, claim: str) -> Sample:
+        volume = self._node.kubectl_get(f"pvc/{claim}")["spec"]["volumeName"]
+        path = self._node.kubectl_get(f"pv/{volume}")["spec"]["local"]["path"]
+        on_node = ("dev", "exec", "--name", self._node.name, "node-1", "--")
+        return self._measure(self._node.binary, *on_node, "restic", "backup", path)
+
+    def _measure(self, *command: str | Path) -> Sample:
+        began, peak = time.monotonic(), 0.0
+        with (
+            open(self._node.directory / "node.log", "ab") as log,
+            subprocess.Popen(command, env=self._environment, stdout=log, stderr=log) as child,
+        ):
+            while child.poll() is None:
+                peak = max(peak, mebibytes(self._agent / "status", "RssAnon"))
+                time.sleep(SAMPLE_INTERVAL)
+        if child.returncode != 0:
+            raise RuntimeError(f"{' '.join(map(str, command))} failed")
+        return Sample(time.monotonic() - began, peak)
+
+
+def rounds(backups: Backups, claim: str, count: int) -> list[list[Sample]]:
+    """The samples of our first and next backup, and of plain restic's."""
+    samples = []
+    for _ in range(count):
+        for back_up in (backups.ours, backups.plain):
+            backups.empty_repository()
+            samples += [back_up(claim), back_up(claim)]
+    backups.stop(claim)
+    return [samples[kind::4] for kind in range(4)]
+
+
+def compare(binary: Path, total: int, busy: int, count: int) -> list[str]:
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder, running(binary) as node:
+        backups = Backups(node, Path(folder))
+        backups.start("small", total // GROWTH, busy, busy)
+        small = rounds(backups, "small", count)
+        backups.start("large", total, busy, busy)
+        large = rounds(backups, "large", count)
+        backups.start("single", total, busy, total)
+        single = rounds(backups, "single", 1)
+
+    def times(what: str, samples: list[list[Sample]], turn: int) -> str:
+        ours, theirs = (median(sample.seconds for sample in samples[side + turn]) for side in (0, 2))
+        return cells(what, f"{number(ours)} s", f"{number(theirs)} s", f"{ours / theirs:.2f}×", "–")
+
+    ours, theirs = (median(sample.seconds for sample in large[side]) for side in (0, 2))
+    frozen, frozen_single = (max(sample.frozen for sample in case[0] + case[1]) for case in (large, single))
+    memory, less = (median(sample.agent_mib for sample in case[0]) for case in (large, small))
+    return [
+        f"The peer is restic {run('restic', 'version').split()[1]}. The claim has {total} MB, {busy} MB of them busy.",
+        '`make bench BENCH_ARGS="--part backups"` follows [this method](../README.md#backups).',
+        *("", *RATIO_HEADER),
+        cells("the longest freeze", f"{number(frozen)} s", "–", "–", "≤ 1 s", met=frozen <= 1),
+        ratio_row("the first backup: time, against plain restic", "s", ours, theirs, 1.5),
+        times("the next backup", large, 1),
+        ratio_row(f"the agent's peak memory, against {total // GROWTH} MB", "MiB", memory, less, 1.2),
+        cells("all in one file: the longest freeze", f"{number(frozen_single)} s", "–", "–", "–"),
+        times("all in one file: the first backup", single, 0),
+        "",
+    ]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--megabytes", type=int, default=2000, help="the size of the claim")
+    parser.add_argument("--busy", type=int, default=20, help="the MB that keep changing, and the size of a file")
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parse_options(parser)
+    write_result("backups", options, lambda binary: compare(binary, options.megabytes, options.busy, options.rounds))
+
+
+if __name__ == "__main__":
+    main()
