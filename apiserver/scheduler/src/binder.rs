@@ -53,6 +53,7 @@ pub struct Binder {
     provisioned: BTreeSet<String>,
     /// The `local-path` volumes that a container has mounted, until they say so.
     mounted: BTreeSet<String>,
+    holds: local_path::Holds,
     queue: WorkQueue<Item>,
     /// The last message about each item that waits, so that it is recorded once.
     messages: BTreeMap<Item, String>,
@@ -153,12 +154,16 @@ impl Binder {
 
     /// The time from which [`Binder::next_task`] has an item to examine, unless something changes before.
     pub fn next_due(&self) -> Option<Duration> {
-        self.queue.next_due()
+        self.queue.next_due().into_iter().chain(self.holds.next_due()).min()
     }
 
     /// Examines one item, if one is due. `None` also if it needs no write.
     pub fn next_task(&mut self, now: Duration) -> Option<Task<Item>> {
+        self.queue.extend(self.holds.expire(now).map(Item::Volume));
         let id = self.queue.pop(now)?;
+        if let Item::Volume(name) = &id {
+            self.holds.observe(name, self.storage.volumes.get(name).map(Arc::as_ref), now);
+        }
         let (actions, on_failure) = self.decide(&id).unwrap_or_default();
         if let Some(Action::Create(Kind::PersistentVolume, volume)) = actions.first() {
             self.provisioned.extend(volume["metadata"]["name"].as_str().map(str::to_owned));

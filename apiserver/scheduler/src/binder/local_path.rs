@@ -3,6 +3,7 @@
 //! The node makes the directory when it first mounts the volume, and deletes it on request. See
 //! [`litek8s_podspec::local_path`] for the annotations by which it is asked.
 
+mod holds;
 mod orphans;
 mod pattern;
 mod place;
@@ -21,6 +22,7 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Volume};
 use crate::{Action, Event, Kind, LocalPath};
+pub(super) use holds::Holds;
 pub(crate) use place::folder;
 pub(super) use reclaim::{has_copy, nodes_of, reclaim, update_requests};
 

@@ -1,7 +1,7 @@
 //! `local-path` volumes that come from another cluster, and their folders.
 
 use litek8s_podspec::local_path::inventory::{GENERATION, GENERATION_PREFIX, INVENTORY, START_EMPTY};
-use litek8s_podspec::local_path::transfer::{OBSOLETE, TARGET};
+use litek8s_podspec::local_path::transfer::{AHEAD, OBSOLETE, RENEW_TIMEOUT, RENEWED, STARTED, TARGET};
 use litek8s_podspec::local_path::{
     CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, LINK, PROVISIONER, RESTORE_PREFIX, TRASH,
 };
@@ -223,6 +223,28 @@ fn a_move_holds_pods_and_ends_with_its_claim() {
         world.annotate(node, &format!("{DELETED_PREFIX}{volume}"), DELETED);
         assert_eq!(world.all(VOLUME).count(), left);
     }
+}
+
+#[test]
+fn pods_start_when_a_move_is_no_longer_renewed() {
+    let (mut world, volume) = provisioned();
+    let hold = |renewal: &str| json!({"metadata": {"annotations": {TARGET: "n1:/copy", STARTED: "noon", RENEWED: renewal}}});
+    world.put(VOLUME, &volume, hold("of an earlier move"));
+    assert!(world.schedule("p", using("data")).contains("is being moved to n1"));
+    for turn in 0..9 {
+        world.put(VOLUME, &volume, hold(&format!("noon {turn}")));
+        for _ in 0..2 {
+            assert!((0..64).all(|_| world.binder.next_task(world.now).is_none()));
+            world.now += RENEW_TIMEOUT * 3 / 4;
+        }
+    }
+    world.restart();
+    world.settle();
+    assert_eq!(world.get(Kind::Pod, "p")["spec"]["nodeName"], "n2");
+    assert_eq!(world.get(VOLUME, &volume)["metadata"]["annotations"][AHEAD], "n1:/copy");
+    world.remove(CLAIM, "data");
+    world.settle();
+    assert_eq!(world.get(VOLUME, &volume)["metadata"]["annotations"][OBSOLETE], "n1:/copy");
 }
 
 #[test]

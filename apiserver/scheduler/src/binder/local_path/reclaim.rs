@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use litek8s_podspec::local_path::inventory::{GENERATION, GENERATION_PREFIX, Generation};
-use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, STARTED, TARGET};
+use litek8s_podspec::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
 use litek8s_podspec::local_path::{
     CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, LINK, RESTORE_PREFIX,
 };
@@ -66,15 +66,18 @@ pub(crate) fn reclaim(binder: &Binder, volume: &Volume) -> Vec<Action> {
     let annotate = |annotations: Value| {
         vec![Action::patch(reference, json!({"metadata": {"annotations": annotations}}))]
     };
-    if binder.mounted.contains(volume.name()) {
+    let target = volume.annotations.get(TARGET).or(volume.annotations.get(AHEAD));
+    if let Some(release) = binder.holds.release(volume) {
+        release
+    } else if binder.mounted.contains(volume.name()) {
         annotate(json!({CREATED: "true"}))
     } else if let Some(number) = generation_on_disk(binder, volume) {
         annotate(json!({GENERATION: number.to_string()}))
     } else if volume.annotations.contains_key(OBSOLETE) {
         once_deleted(binder, volume, obsolete(volume), annotate(json!({OBSOLETE: null})))
-    } else if let Some(target) = volume.annotations.get(TARGET).filter(|_| volume.phase == "Released") {
+    } else if let Some(target) = target.filter(|_| volume.phase == "Released") {
         // Without the claim, no command can cancel the move.
-        annotate(json!({TARGET: null, STARTED: null, OBSOLETE: target}))
+        annotate(json!({AHEAD: null, TARGET: null, STARTED: null, RENEWED: null, OBSOLETE: target}))
     } else if is_condemned(binder, volume) {
         let delete = if volume.terminating {
             remove_finalizer(volume)
