@@ -116,7 +116,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Uninstall(uninstall) => uninstall.run(&parse::program()),
             Command::Migrate(command) => command.run(parse::findings, shutdown).await,
             Command::Image(command) => command.run(shutdown).await,
-            Command::Volume(command) => interruptible(command.run()).await,
+            Command::Volume(command) => command.run_until(shutdown).await,
             Command::Backup(command) => command.run(shutdown).await,
             Command::Peer(command) => command.run(shutdown).await,
             Command::Cni => litek8s_node_agent::plugin(),

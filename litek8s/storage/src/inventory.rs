@@ -155,7 +155,9 @@ impl Volume {
     fn of_object(object: &PersistentVolume) -> Option<Self> {
         let (spec, node) = (object.spec.as_ref()?, object.annotations().get(local_path::NODE)?);
         let (path, link) = (&spec.local.as_ref()?.path, object.annotations().get(local_path::LINK));
-        let target = object.annotations().get(transfer::TARGET).and_then(|it| transfer::Location::parse(it));
+        let target = [transfer::TARGET, transfer::AHEAD]
+            .into_iter()
+            .find_map(|key| transfer::Location::parse(object.annotations().get(key)?));
         let phase =
             object.status.as_ref().and_then(|status| status.phase.clone()).or(Some("Pending".to_owned()));
         Some(Self {

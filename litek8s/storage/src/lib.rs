@@ -4,6 +4,7 @@ mod agent;
 pub mod backup;
 mod bind;
 mod generations;
+mod interrupt;
 mod inventory;
 mod list;
 mod other;
@@ -14,6 +15,9 @@ use std::path::{Path, PathBuf};
 use futures::future::BoxFuture;
 use litek8s_client::transport;
 use litek8s_daemon::output::Output;
+use tokio_util::sync::CancellationToken;
+
+use interrupt::Interrupt;
 
 /// The arguments of `litek8s volume`.
 #[derive(Debug, clap::Args)]
@@ -45,17 +49,25 @@ impl Command {
     /// # Errors
     /// When a request fails, or the volume or the claim is in use.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
-        Box::pin(async move {
-            let client = connect(self.kubeconfig.as_deref()).await?;
-            let finished = match self.action {
-                Action::List(output) => list::print(&client, output.format).await,
-                Action::Restore(restore) => restore.run(&client).await,
-                Action::Import(import) => import.run(&client).await,
-                Action::Move(transfer) => transfer.run(&client).await,
-                Action::Rebind(rebind) => rebind.run(&client).await,
-            };
-            finished.map_err(litek8s_cli::advise)
-        })
+        self.run_until(CancellationToken::new())
+    }
+
+    /// The same until `shutdown`. A move first lets its claim's pods start again.
+    pub fn run_until(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        let interrupt = Interrupt::new(shutdown);
+        Box::pin(async move { interrupt.run(self.dispatch(&interrupt)).await })
+    }
+
+    async fn dispatch(self, interrupt: &Interrupt) -> anyhow::Result<()> {
+        let client = connect(self.kubeconfig.as_deref()).await?;
+        let finished = match self.action {
+            Action::List(output) => list::print(&client, output.format).await,
+            Action::Restore(restore) => restore.run(&client).await,
+            Action::Import(import) => import.run(&client).await,
+            Action::Move(transfer) => transfer.run(&client, interrupt).await,
+            Action::Rebind(rebind) => rebind.run(&client, interrupt).await,
+        };
+        finished.map_err(litek8s_cli::advise)
     }
 }
 

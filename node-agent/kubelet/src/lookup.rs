@@ -8,8 +8,9 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use http::{Response, StatusCode, Uri};
 use litek8s_client::local_volumes;
-use litek8s_podspec::claim_name;
-use litek8s_podspec::local_path::transfer::{CHECK_PATH, RECEIVE_PATH, SEND_PATH, STAT_PATH};
+use litek8s_podspec::local_path::transfer::{
+    CHECK_PATH, PULL_PATH, RECEIVE_PATH, SEND_PATH, STAT_PATH, STOP_PATH,
+};
 use litek8s_podspec::peer::GRANT_PATH;
 use litek8s_runtime::Sandbox;
 use serde::Serialize;
@@ -20,10 +21,11 @@ use crate::exposition::Exposition;
 use crate::host::Host;
 use crate::log_files;
 use crate::peer::Peers;
-use crate::pod::{name, namespace, pod_spec, uid};
+use crate::pod::{name, namespace, uid};
 use crate::stats::{self, FilesCache, Sample, Sampler, Scope, VolumeSample};
 use crate::streams::{Body, ByteStream, ContainerHandle, Document, PeerConnection, PodLookup, Refusal};
 use crate::table::PodView;
+use crate::volumes::local_path::pull::Pulls;
 use crate::volumes::local_path::{report, transfer};
 
 const JSON: &str = "application/json";
@@ -37,6 +39,7 @@ pub(crate) struct Lookup {
     pub(crate) backups: Arc<Jobs>,
     files: FilesCache,
     peers: Peers,
+    pulls: Pulls,
 }
 
 impl Lookup {
@@ -57,19 +60,6 @@ impl Lookup {
         let listed = if measure { report::measured(store).await } else { report::unmeasured(store).await };
         let encode = || anyhow::Ok(serde_json::to_string(&listed?)?);
         encode().map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
-    }
-
-    /// Fails while a pod may write to the claim `NAMESPACE/NAME`, also one that the API no longer has.
-    fn check_unused(&self, claim: &str) -> Result<(), Refusal> {
-        for view in self.host()?.table.all().iter().filter(|view| !view.progress.finished) {
-            let (namespace, pod) = (namespace(&view.pod), name(&view.pod));
-            let mut claims =
-                pod_spec(&view.pod).volumes.iter().flatten().filter_map(|it| claim_name(pod, it));
-            if claims.any(|name| format!("{namespace}/{name}") == claim) {
-                return Err(Refusal::new(StatusCode::CONFLICT, format!("the pod {pod} has not ended")));
-            }
-        }
-        Ok(())
     }
 
     async fn document(&self, path: &str, query: &str) -> Result<Document, Refusal> {
@@ -158,10 +148,14 @@ impl PodLookup for Lookup {
             let (request, store) = (transfer::Request::of(uri), self.host()?.local_volumes.clone());
             match uri.path().trim_matches('/') {
                 GRANT_PATH => self.grant(body).await,
+                PULL_PATH => self.pull(body).await,
+                STOP_PATH => Ok(self.stop_pull(&request.volume).await),
                 CHECK_PATH => request.check(store).await,
                 STAT_PATH => Ok(request.stat().await),
                 SEND_PATH => {
-                    self.check_unused(&request.claim)?;
+                    if let Some(writer) = peers::writer(self.host()?, &request.claim) {
+                        return Err(Refusal::new(StatusCode::CONFLICT, writer));
+                    }
                     request.send(store).await
                 }
                 RECEIVE_PATH => request.receive(&store, body),

@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually, within};
 use litek8s_lab::{Home, Layout, Member, Role, Runtime};
 use nix::sys::signal::{Signal, kill};
@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::local_path::{await_listed, volume};
 
-const FILL: &str = "cd /data && mkdir d && dd if=/dev/urandom of=rows bs=1M count=48 && ln rows d/same && ln -s rows link \
+const TIMEOUT: Duration = Duration::from_secs(120);
+const FILL: &str = "cd /data && mkdir d && touch .ends && dd if=/dev/urandom of=rows bs=1M count=48 && ln rows d/same && ln -s rows link \
     && mkfifo fifo && dd if=rows of=holes bs=4k count=1 seek=999999 && chown 70:71 d && chmod 2750 d && sync -f .";
 const DESCRIBE: &str =
     "cd /data && stat -c '%N %A %u %g %h %Y' . * d/* && md5sum rows && stat -c '%s %b' holes";
@@ -38,11 +39,13 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     shell(&cluster, 2, "mkdir /run/small && mount -t tmpfs -o size=8m small /run/small")?;
     let uid = cluster.pod("db-0").get("{.metadata.uid}")?;
     refused(&cluster, "move default/data-db-0 --to node-2 --folder /run/small --evict", "too full")?;
-    ensure!(cluster.pod("db-0").get("{.metadata.uid}{.metadata.deletionTimestamp}")? == uid);
 
     let there = format!("{there} --evict");
-    drop(Paused::while_copying(&cluster, &there)?);
-    cluster.pod("db-0").await_event("FailedScheduling", "is being moved to node-2")?;
+    allow(&cluster, 4)?;
+    let killed = Running::start(&cluster, &there)?;
+    await_partial(&cluster, 2)?;
+    drop(killed);
+    await_listed(&cluster, "node-1 Moving to node-2 Present")?;
     // A finished copy outlasts the cancellation if its source is gone.
     let entry = shell(&cluster, 1, "mv $F/default $F/away && basename $F/pvc-*")?;
     shell(&cluster, 2, &format!("mkdir $F/{entry}"))?;
@@ -50,28 +53,49 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     await_listed(&cluster, "node-2 Orphan Present")?;
     shell(&cluster, 2, "rmdir $F/pvc-*")?;
     shell(&cluster, 1, "mv $F/away $F/default")?;
-    await_pod_on("node-1").context("a source that is back")?;
 
-    drop(Paused::while_copying(&cluster, &there)?);
-    await_listed(&cluster, "node-1 Moving to node-2 Present")?;
-    let paused = Paused::while_copying(&cluster, &there)?;
-    cluster.lab.kill(Role::Agent, &Member::Node(1))?;
-    paused.fails()?;
-    cluster.lab.revive().await?;
-    await_pod_on("node-1").context("a failed move")?;
-    let paused = Paused::while_copying(&cluster, &there)?;
+    // No connection may carry half of the volume, so each has to continue the one before.
+    allow(&cluster, 22)?;
+    let mut running = Running::start(&cluster, &there)?;
+    await_partial(&cluster, 20)?;
+    shell(&cluster, 2, "sync -f $F")?;
     cluster.lab.reboot(&Member::Node(2)).await?;
-    paused.fails()?;
-    await_pod_on("node-1").context("a move whose target has rebooted")?;
+    allow(&cluster, 20)?;
+    await_partial(&cluster, 34)?;
+    ensure!(cluster.pod("db-0").get("{.metadata.uid}{.metadata.deletionTimestamp}")? == uid);
+    cluster.pod("db-0").shell("touch /linger")?;
+    cluster.lab.kill(Role::Agent, &Member::Node(1))?;
+    allow(&cluster, 24)?;
+    cluster.lab.revive().await?;
 
-    within(Duration::from_secs(90), "the move", || volume(&cluster, &there))?;
+    within(TIMEOUT, "the eviction", || {
+        ensure!(!cluster.pod("db-0").get("{.metadata.deletionTimestamp}")?.is_empty());
+        Ok(())
+    })?;
+    running.interrupt()?;
+    let volumes = cluster.kubectl.json(&["get", "pv"])?;
+    ensure!(
+        volumes["items"][0]["metadata"]["annotations"]["litek8s.dev/local-path-move"].is_null(),
+        "{volumes}"
+    );
+    // The container may end before this command does.
+    drop(cluster.pod("db-0").shell("rm /linger"));
+    cluster.pod("db-0").await_output("cat /data/.ends", "x")?;
+    await_pod_on("node-1").context("a move that was interrupted in the pause")?;
+
+    allow(&cluster, 1)?;
+    volume(&cluster, &there.replace("--evict", "--prepare"))?;
+    await_listed(&cluster, "node-1 Moving to node-2 Present")?;
+    volume(&cluster, &there)?;
     cluster.lab.reboot(&Member::Node(2)).await?;
     await_pod_on("node-2").context("a power cut after the move")?;
+    cluster.pod("db-0").await_output("cat /data/.ends", "xx").context("what the pod wrote as it ended")?;
     await_listed(&cluster, "node-1 Deleted Trash")?;
     shell(&cluster, 1, "test ! -e $F/default/data-db-0")?;
     ensure!(shell(&cluster, 2, "test -f $F/default/data-db-0/rows && ls -A $F/.trash")?.is_empty());
 
-    // The older copy in the first node's trash must not come back.
+    // The older copy in the first node's trash must not come back. Without a path, the files pass through the command.
+    filter(&cluster, 2, "input", "tcp dport 10250 reject with tcp reset")?;
     cluster.pod("db-0").shell("echo -n newer >/data/holes")?;
     volume(&cluster, "move default/data-db-0 --to node-1 --evict")?;
     cluster.pod("db-0").await_output("head -c 9 /data/holes", "newer")?;
@@ -79,42 +103,45 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     cluster.passed()
 }
 
-/// A command that is stopped with a part of its copy on the second node. Dropping it kills it.
-struct Paused(Child);
+/// Lets the kubelet's port of the first node send so many more MiB. Then it is silent.
+fn allow(cluster: &Cluster, mib: u32) -> Result<()> {
+    filter(cluster, 1, "output", &format!("tcp sport 10250 quota over {mib} mbytes drop"))
+}
 
-impl Paused {
-    fn while_copying(cluster: &Cluster, arguments: &str) -> Result<Self> {
-        let partial = |test: &str| shell(cluster, 2, &format!("test {test} $F/.trash/*.incoming/data/rows"));
-        eventually("the end of the last copy", || partial("! -e"))?;
+/// Replaces the test's one rule on a node.
+fn filter(cluster: &Cluster, node: u8, hook: &str, rule: &str) -> Result<()> {
+    let table = format!("table inet own {{ chain own {{ type filter hook {hook} priority 0; {rule}; }}; }}");
+    shell(cluster, node, &format!("nft 'add table inet own; delete table inet own; {table}'")).map(drop)
+}
+
+/// Waits until the second node has so many MiB.
+fn await_partial(cluster: &Cluster, mib: u32) -> Result<()> {
+    let script = format!(
+        "size=$(stat -c %s $F/.trash/*.incoming/data/d/same); echo $size; test $size -ge {}",
+        mib << 20
+    );
+    within(TIMEOUT, "a part of the copy", || shell(cluster, 2, &script)).map(drop)
+}
+
+/// A command. Dropping it kills it.
+struct Running(Child);
+
+impl Running {
+    fn start(cluster: &Cluster, arguments: &str) -> Result<Self> {
         let mut command = Command::new(cluster.program());
         command.arg("volume").args(arguments.split(' ')).env("KUBECONFIG", cluster.lab.kubeconfig());
-        let mut paused = Self(command.stdout(Stdio::null()).spawn()?);
-        // It runs only in short steps, so it cannot finish while the node is examined.
-        for _ in 0..2000 {
-            paused.signal(Signal::SIGCONT)?;
-            std::thread::sleep(Duration::from_millis(30));
-            paused.signal(Signal::SIGSTOP)?;
-            ensure!(paused.0.try_wait()?.is_none(), "the command has ended");
-            if partial("-s").is_ok() {
-                return Ok(paused);
-            }
-        }
-        bail!("the copy has not begun")
+        Ok(Self(command.stdout(Stdio::null()).spawn()?))
     }
 
-    fn fails(mut self) -> Result<()> {
-        self.signal(Signal::SIGCONT)?;
+    fn interrupt(&mut self) -> Result<()> {
+        kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGINT)?;
         let status = eventually("the command's end", || self.0.try_wait()?.context("it runs"))?;
-        ensure!(!status.success());
+        ensure!(status.code() == Some(1), "{status}");
         Ok(())
-    }
-
-    fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill(Pid::from_raw(self.0.id().cast_signed()), signal)?)
     }
 }
 
-impl Drop for Paused {
+impl Drop for Running {
     fn drop(&mut self) {
         drop(self.0.kill().and_then(|()| self.0.wait()));
     }
@@ -150,10 +177,11 @@ spec:
   template:
     metadata: {labels: {app: db}}
     spec:
+      terminationGracePeriodSeconds: 300
       containers:
       - name: main
         image: localhost/busybox:debian
-        command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
+        command: [sh, -c, "trap 'while [ -e /linger ]; do sleep 0.1; done; echo -n x >>/data/.ends; exit' TERM; sleep infinity & wait"]
         volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:
   - metadata: {name: data}

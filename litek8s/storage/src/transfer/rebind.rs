@@ -12,6 +12,7 @@ use super::volume::Volume;
 use crate::agent;
 use crate::bind::{self, Claim};
 use crate::generations::Generations;
+use crate::interrupt::Interrupt;
 use crate::inventory::{self, Data};
 
 #[derive(Debug, clap::Args)]
@@ -31,7 +32,7 @@ pub(crate) struct Rebind {
 }
 
 impl Rebind {
-    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client, interrupt: &Interrupt) -> Result<()> {
         let claim = self.claim.resolve(client).await?;
         let all = inventory::read(client, UNMEASURED_PATH).await?;
         let generations = Generations::read(client).await?;
@@ -50,6 +51,7 @@ impl Rebind {
             pods::check_fit(client, &claim, &node).await?;
             pods::check(client, &claim, self.evict).await?;
         }
+        let _deferred = interrupt.defer().await;
         // A move to where it is: that holds new pods, and leaves no copy to delete if it is cancelled.
         volume.begin(before.location()).await?;
         let switched = async {

@@ -1,4 +1,4 @@
-//! The PersistentVolume of a move, and its three writes. Each holds only if the volume is as it was read.
+//! The PersistentVolume of a move, and its writes. Each holds only if the volume is as it was read.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_podspec::local_path::inventory::GENERATION;
-use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, STARTED, TARGET};
+use litek8s_podspec::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
 use litek8s_podspec::local_path::{self, CREATED, LINK, NODE};
 use serde_json::{Value, json};
 
@@ -60,6 +60,20 @@ impl Volume {
         Location::parse(self.annotation(TARGET)?)
     }
 
+    /// Where it is being copied while its pods run. A command of 0.2.0 may have moved it there since.
+    pub(super) fn ahead(&self) -> Option<Location<'_>> {
+        Location::parse(self.annotation(AHEAD)?).filter(|it| it.node != self.location().node)
+    }
+
+    /// That of its move, in either step.
+    pub(super) fn destination(&self) -> Option<Location<'_>> {
+        self.target().or(self.ahead())
+    }
+
+    pub(super) fn started(&self) -> String {
+        self.annotation(STARTED).unwrap_or_default().to_owned()
+    }
+
     pub(super) fn obsolete(&self) -> Option<Location<'_>> {
         Location::parse(self.annotation(OBSOLETE)?)
     }
@@ -96,13 +110,32 @@ impl Volume {
             .map_or(entry.to_owned(), |below| format!("{}{below}", folder_of(entry)))
     }
 
-    pub(super) async fn begin(&mut self, target: Location<'_>) -> Result<()> {
-        self.patch(json!({TARGET: target.to_string(), STARTED: Timestamp::now().to_string()}), json!({}))
+    /// Records a move that lets pods run.
+    pub(super) async fn prepare(&mut self, target: Location<'_>) -> Result<()> {
+        self.patch(json!({AHEAD: target.to_string(), TARGET: null, STARTED: null, RENEWED: null}), json!({}))
             .await
     }
 
+    /// Keeps new pods away.
+    pub(super) async fn begin(&mut self, target: Location<'_>) -> Result<()> {
+        let now = Timestamp::now().to_string();
+        self.patch(json!({AHEAD: null, TARGET: target.to_string(), STARTED: now}), json!({})).await
+    }
+
+    /// The same for only as long as [`Self::renew`] is called.
+    pub(super) async fn hold(&mut self, target: Location<'_>) -> Result<()> {
+        let now = Timestamp::now().to_string();
+        self.patch(json!({AHEAD: null, TARGET: target.to_string(), STARTED: now, RENEWED: now}), json!({}))
+            .await
+    }
+
+    pub(super) async fn renew(&mut self) -> Result<()> {
+        self.patch(json!({RENEWED: format!("{} {}", self.started(), Timestamp::now())}), json!({})).await
+    }
+
     pub(super) async fn cancel(&mut self, obsolete: Option<String>) -> Result<()> {
-        let annotations = json!({TARGET: null, STARTED: null, OBSOLETE: obsolete});
+        let annotations =
+            json!({AHEAD: null, TARGET: null, STARTED: null, RENEWED: null, OBSOLETE: obsolete});
         self.patch(annotations, json!({})).await
     }
 
@@ -121,7 +154,7 @@ impl Volume {
         let node = Api::<Node>::all(self.client.clone()).get(target.node).await?;
         let annotations = json!({
             NODE: target.node, LINK: link, GENERATION: generation.to_string(), CREATED: "true",
-            TARGET: null, STARTED: null, OBSOLETE: obsolete,
+            AHEAD: null, TARGET: null, STARTED: null, RENEWED: null, OBSOLETE: obsolete,
         });
         let mut spec = json!({
             "local": {"path": self.directory_at(target.path)},
@@ -133,9 +166,11 @@ impl Volume {
         self.patch(annotations, spec).await
     }
 
-    /// Whether it is in the same move: then no pod has had it meanwhile, and it is refreshed.
+    /// Whether it is in the same step of the same move: then it is refreshed, and no pod has had a held volume meanwhile.
     pub(super) async fn is_still_moving(&mut self) -> Result<bool> {
-        let identity = |volume: &Self| [TARGET, STARTED].map(|key| volume.annotation(key).map(str::to_owned));
+        let identity = |volume: &Self| {
+            [AHEAD, TARGET, STARTED, NODE, GENERATION].map(|key| volume.annotation(key).map(str::to_owned))
+        };
         let mut current = self.clone();
         current.refresh().await?;
         let is_same = identity(&current) == identity(self);

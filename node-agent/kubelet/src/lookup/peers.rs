@@ -4,13 +4,18 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Change, Selector};
+use litek8s_podspec::claim_name;
+use litek8s_podspec::peer::{Grant, Purpose};
+use litek8s_volume::archive::mirror;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Lookup;
 use crate::host::Host;
 use crate::peer::{Backend, Link};
+use crate::pod::{name, namespace, pod_spec};
 use crate::streams::{ByteStream, Refusal};
+use crate::volumes::local_path::transfer::is_volume;
 
 const MAX_BODY: usize = 64 << 10;
 
@@ -19,8 +24,36 @@ impl Lookup {
         let node = self.host()?.client.node().borrow().clone();
         let node =
             node.ok_or_else(|| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the agent is starting"))?;
-        Ok(encode(&self.peers.grant(&node, decode(body).await?).await.map_err(bad_request)?))
+        let grant: Grant = decode(body).await?;
+        if let Purpose::ReadVolume { path, .. } = &grant.purpose {
+            let (store, entry) = (self.host()?.local_volumes.clone(), path.clone());
+            if !tokio::task::spawn_blocking(move || is_volume(&store, entry.as_ref())).await.unwrap_or(false)
+            {
+                return Err(bad_request(format!("no volume is at {path}")));
+            }
+        }
+        Ok(encode(&self.peers.grant(&node, grant).await.map_err(bad_request)?))
     }
+
+    pub(super) async fn pull(&self, body: ByteStream) -> Result<ByteStream, Refusal> {
+        Ok(encode(&self.pulls.poll(self.host()?.local_volumes.clone(), decode(body).await?).await))
+    }
+
+    pub(super) async fn stop_pull(&self, volume: &str) -> ByteStream {
+        self.pulls.stop(volume).await;
+        stream::empty().boxed()
+    }
+}
+
+/// Names a pod that may write to the claim `NAMESPACE/NAME`, also one that the API no longer has.
+pub(super) fn writer(host: &Host, claim: &str) -> Option<String> {
+    host.table.all().iter().filter(|view| !view.progress.finished).find_map(|view| {
+        let (namespace, pod) = (namespace(&view.pod), name(&view.pod));
+        let mut claims = pod_spec(&view.pod).volumes.iter().flatten().filter_map(|it| claim_name(pod, it));
+        claims
+            .any(|name| format!("{namespace}/{name}") == claim)
+            .then(|| format!("the pod {pod} has not ended"))
+    })
 }
 
 impl Backend for Host {
@@ -30,7 +63,11 @@ impl Backend for Host {
         matches!(listed, Some(Change::Listed(all)) if all.iter().all(|it| it.metadata.name.as_deref() != Some(node)))
     }
 
-    fn send_volume(&self, _path: &str, _claim: &str, _link: &Link) {}
+    fn send_volume(&self, path: &str, claim: &str, link: &Link) {
+        let error = mirror::serve(path.as_ref(), &self.state_dir, &|| writer(self, claim), (link, link));
+        // The target reports a failure, and ends a finished copy by disconnecting too.
+        tracing::debug!(claim, %error, "stopped sending a volume");
+    }
 }
 
 async fn decode<T: DeserializeOwned>(mut body: ByteStream) -> Result<T, Refusal> {

@@ -18,7 +18,7 @@ use tokio_rustls::TlsStream;
 
 use super::dial;
 
-/// That of [`litek8s_volume::archive`]'s copy in passes.
+/// That of [`litek8s_volume::archive::mirror`].
 pub(super) const PROTOCOL: &str = "litek8s-volume/1";
 /// How long each end may be silent. Both write every second, but for a target that syncs or erases its trash.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,6 +3,7 @@
 //! first pod that mounts it.
 
 mod mount;
+pub(crate) mod pull;
 pub(crate) mod report;
 pub(crate) mod restore;
 mod store;

@@ -8,6 +8,7 @@ mod generation;
 mod incoming;
 mod linked;
 mod lost;
+mod partial;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ use tokio::time::Instant;
 
 use super::trash;
 use crate::disk::{absent, entries};
+pub(super) use partial::Partial;
 
 const RECORDS: &str = "volumes";
 /// In it, an empty file that is as old as the records.
@@ -95,7 +97,7 @@ impl Store {
             path.display()
         );
         let lock = self.lock(volume)?;
-        lock.discard_partial(path)?;
+        lock.partial(path).discard()?;
         if exists {
             let owned = linked::owned(path);
             match trash::put(&owned, path) {
@@ -143,6 +145,7 @@ impl Store {
                 |error| tracing::warn!(folder = %folder.display(), %error, "failed to empty the trash");
             self.give_up_restores(&folder).unwrap_or_else(warn);
             trash::erase(&folder).unwrap_or_else(warn);
+            self.erase_partials(&folder, now, &is_short).unwrap_or_else(warn);
             for entry in trash::list(&folder) {
                 let has_expired = entry.expires <= now;
                 if !has_expired && !is_short(&folder) {

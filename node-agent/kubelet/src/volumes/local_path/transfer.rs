@@ -4,7 +4,7 @@
 //! one of the runtime's, for which the agent's exit would wait.
 
 use std::io::{self, BufWriter, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -33,7 +33,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The parameters of a request. A missing one is empty.
 pub(crate) struct Request {
-    volume: String,
+    pub(crate) volume: String,
     entry: PathBuf,
     directory: PathBuf,
     needed: Usage,
@@ -85,9 +85,8 @@ impl Request {
 
     pub(crate) async fn send(self, store: Store) -> Result<ByteStream, Refusal> {
         let Self { volume, entry, .. } = self;
-        let known = blocking(move || store.list()).await;
-        // A directory to which it was rebound may have the name of another volume.
-        if !known.iter().any(|it| it.path == entry && it.location.as_ref() == Some(&entry)) {
+        let path = entry.clone();
+        if !blocking(move || is_volume(&store, &path)).await {
             return Err(Refusal::new(
                 StatusCode::BAD_REQUEST,
                 format!("{volume} is not at {}", entry.display()),
@@ -132,15 +131,26 @@ impl Request {
     }
 }
 
+/// Whether a volume is at `entry`. A directory to which one was rebound may have the name of another.
+pub(crate) fn is_volume(store: &Store, entry: &Path) -> bool {
+    store.list().iter().any(|it| it.path == entry && it.location.as_deref() == Some(entry))
+}
+
+pub(super) fn progress(counters: &Counters) -> Progress {
+    let mut progress = Progress::default();
+    progress.total_bytes = counters.total.load(Ordering::Relaxed);
+    progress.copied_bytes = counters.copied.load(Ordering::Relaxed);
+    progress.verified_bytes = counters.verified.load(Ordering::Relaxed);
+    progress
+}
+
 /// Lines of [`Progress`], up to that with the result.
 fn report(counters: Arc<Counters>, result: oneshot::Receiver<Result<(), String>>) -> ByteStream {
     let lines = stream::unfold(Some((counters, result)), |state| async move {
         let (counters, mut result) = state?;
-        let mut progress = Progress::default();
-        progress.result = timeout(PROGRESS_INTERVAL, &mut result).await.ok().transpose().ok()?;
-        progress.total_bytes = counters.total.load(Ordering::Relaxed);
-        progress.copied_bytes = counters.copied.load(Ordering::Relaxed);
-        progress.verified_bytes = counters.verified.load(Ordering::Relaxed);
+        let outcome = timeout(PROGRESS_INTERVAL, &mut result).await.ok().transpose().ok()?;
+        let mut progress = progress(&counters);
+        progress.result = outcome;
         let line =
             serde_json::to_string(&progress).map(|line| Bytes::from(line + "\n")).map_err(io::Error::other);
         Some((line, progress.result.is_none().then_some((counters, result))))

@@ -1,9 +1,8 @@
 //! A volume that comes from another node. It is written in `FOLDER/.trash/VOLUME.incoming`, and gets its name only when
 //! it is synced and verified. Nothing here replaces or changes a directory that has that name.
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::PoisonError;
 
 use anyhow::{bail, ensure};
@@ -11,7 +10,6 @@ use litek8s_daemon::files;
 use litek8s_daemon::output::describe_size;
 use litek8s_podspec::local_path::{is_absolute, provisioned_for};
 use litek8s_volume::archive::{self, Counters};
-use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::usage::{self, Usage};
 
 use super::{Store, folder_of, in_trash, linked, trash};
@@ -22,8 +20,8 @@ const MAX_RESERVE: u64 = 2 << 30;
 
 /// The exclusive right to receive or delete a volume.
 pub(crate) struct Lock {
-    store: Store,
-    volume: String,
+    pub(super) store: Store,
+    pub(super) volume: String,
 }
 
 impl Store {
@@ -65,16 +63,9 @@ impl Store {
     /// Fails if the folder of `entry` has no room for a tree, even without its trash. The folder need not exist.
     pub(crate) fn check_room(entry: &Path, needed: Usage) -> io::Result<()> {
         let folder = folder_of(entry);
-        if lack(folder, needed, Usage::default())?.is_some()
-            && let Some(lack) =
-                lack(folder, needed, usage::measure(&trash::directory(folder)).unwrap_or_default())?
-        {
-            return Err(io::Error::other(format!(
-                "the disk of {} is too full: it has {lack}",
-                folder.display()
-            )));
-        }
-        Ok(())
+        check_lack(folder, needed, Usage::default()).or_else(|_| {
+            check_lack(folder, needed, usage::measure(&trash::directory(folder)).unwrap_or_default())
+        })
     }
 
     /// Erases as much trash as a tree at `entry` needs, and none if that does not make enough room.
@@ -85,8 +76,15 @@ impl Store {
         if is_short(folder_of(entry)) {
             self.collect_garbage(self.expiry_time(), is_short);
         }
-        Ok(())
+        // A copy that is in use stays.
+        check_lack(folder_of(entry), needed, Usage::default())
     }
+}
+
+fn check_lack(folder: &Path, needed: Usage, freed: Usage) -> io::Result<()> {
+    let full =
+        |lack| io::Error::other(format!("the disk of {} is too full: it has {lack}", folder.display()));
+    lack(folder, needed, freed)?.map(full).map_or(Ok(()), Err)
 }
 
 /// What a folder's disk has, if that and `freed` are less than `needed`.
@@ -112,40 +110,38 @@ impl Lock {
         input: &mut dyn Read,
         counters: &Counters,
     ) -> anyhow::Result<()> {
-        let Self { store, volume } = self;
-        store.check_target(volume, entry)?;
-        // The record is what makes a folder's trash expire, and is about to name another folder.
-        let earlier = store.recorded().remove(volume).filter(|earlier| earlier != entry);
-        if let Some(earlier) = earlier.as_deref().and_then(in_trash) {
-            earlier.give_up().and_then(|()| trash::erase(folder_of(&earlier.origin)))?;
-        }
-        store.record(volume, entry)?;
-        self.discard_partial(entry)?;
+        self.prepare(entry)?;
+        let partial = self.partial(entry);
+        partial.discard()?;
         if entry.try_exists()? {
             return Ok(archive::compare(input, entry, counters)?);
         }
-        let data = self.partial(entry).join("data");
+        let data = partial.data();
         let received = files::private_directory(folder_of(&data))
-            .and_then(|()| archive::receive(input, &data, &|size| store.make_room(entry, size), counters))
-            .and_then(|()| give_up_older_copies(entry))
-            .and_then(|()| trash::rename(&data, entry));
-        received.and(self.discard_partial(entry))?;
-        // No later step would remove what a power cut brings back.
-        Ok(File::open(trash::directory(folder_of(entry)))?.sync_all()?)
+            .and_then(|()| {
+                archive::receive(input, &data, &|size| self.store.make_room(entry, size), counters)
+            })
+            .and_then(|()| partial.publish());
+        Ok(received.and(partial.discard())?)
     }
 
-    /// Removes what an attempt has left.
-    pub(super) fn discard_partial(&self, entry: &Path) -> io::Result<()> {
-        remove::tree(&self.partial(entry), Mounts::Refuse).map_err(io::Error::other)
-    }
-
-    fn partial(&self, entry: &Path) -> PathBuf {
-        trash::directory(folder_of(entry)).join(format!("{}.incoming", self.volume))
+    /// Checks and records the volume's new place.
+    pub(super) fn prepare(&self, entry: &Path) -> anyhow::Result<()> {
+        let Self { store, volume } = self;
+        store.check_target(volume, entry)?;
+        // The record is what makes a folder's trash expire, and is about to name another folder.
+        if let Some(earlier) = store.recorded().remove(volume).filter(|earlier| earlier != entry) {
+            self.partial(&earlier).discard()?;
+            if let Some(deleted) = in_trash(&earlier) {
+                deleted.give_up().and_then(|()| trash::erase(folder_of(&earlier)))?;
+            }
+        }
+        Ok(store.record(volume, entry)?)
     }
 }
 
 /// What earlier moves have left in the trash must never be restored in place of a newer copy.
-fn give_up_older_copies(entry: &Path) -> io::Result<()> {
+pub(super) fn give_up_older_copies(entry: &Path) -> io::Result<()> {
     trash::list(folder_of(entry)).iter().filter(|it| it.origin == entry).try_for_each(trash::Entry::give_up)
 }
 

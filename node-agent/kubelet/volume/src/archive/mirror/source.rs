@@ -23,10 +23,12 @@ pub fn serve(
     writer: &dyn Fn() -> Option<String>,
     (input, output): (impl Read, impl Write),
 ) -> io::Error {
-    let mut out = Output::new(output);
-    let Err(error) = passes(root, scratch, writer, &mut Input::new(input), &mut out);
-    // The target may be gone.
-    drop(out.send(&Record::Failure(error.to_string())));
+    let (mut input, mut out) = (Input::new(input), Output::new(output));
+    let Err(error) = passes(root, scratch, writer, &mut input, &mut out);
+    if out.send(&Record::Failure(error.to_string())).is_ok() {
+        // The target may be writing, and would see a broken connection before the cause.
+        while input.take().is_ok() {}
+    }
     error
 }
 

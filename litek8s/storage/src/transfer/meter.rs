@@ -1,0 +1,104 @@
+//! Shows the progress of a copy on standard error: on a terminal in one line.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use litek8s_daemon::output::describe_size;
+use litek8s_podspec::local_path::transfer::{Progress, PullStatus, Step};
+
+/// Between two lines of progress, unless they go to a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Meter {
+    started: Instant,
+    shown: Option<Instant>,
+    /// The content that has crossed the network since the start.
+    sent: u64,
+    last_note: String,
+}
+
+impl Meter {
+    pub(super) fn new() -> Self {
+        Self { started: Instant::now(), shown: None, sent: 0, last_note: String::new() }
+    }
+
+    /// Of a copy that passes through this command.
+    pub(super) fn show(&mut self, progress: &Progress) {
+        self.sent = progress.copied_bytes;
+        self.print(&self.describe(progress), progress.result.is_some());
+    }
+
+    /// Of a copy from node to node, which has `sent` more since the last call.
+    pub(super) fn show_pull(&mut self, step: &Step, status: &PullStatus, sent: u64) {
+        self.sent += sent;
+        let (progress, is_last) = (&status.progress, matches!(step, Step::Last(_)));
+        let text = if status.pass == 0 && progress.verified_bytes > 0 {
+            format!("reading the earlier copy, {}", describe_size(progress.verified_bytes))
+        } else if status.pass > 1 && !is_last && progress.result.is_none() {
+            format!("pass {}, {}", status.pass, self.describe(progress))
+        } else {
+            self.describe(progress)
+        };
+        if is_last || matches!(step, Step::Ahead(_)) {
+            let phase = if is_last { "last changes" } else { "ahead" };
+            self.print(&format!("{phase}: {text}"), progress.result.is_some());
+        }
+    }
+
+    /// Prints a line that stays, unless it repeats the last such.
+    pub(super) fn note(&mut self, text: String) {
+        if text != self.last_note {
+            self.end_line();
+            eprintln!("{text}");
+            self.last_note = text;
+        }
+    }
+
+    fn print(&mut self, text: &str, is_final: bool) {
+        if std::io::stderr().is_terminal() {
+            eprint!("\r{text}\x1b[K");
+        } else if is_final || self.shown.is_none_or(|shown| shown.elapsed() >= LOG_INTERVAL) {
+            eprintln!("{text}");
+        } else {
+            return;
+        }
+        self.shown = Some(Instant::now());
+    }
+
+    fn end_line(&mut self) {
+        if self.shown.take().is_some() && std::io::stderr().is_terminal() {
+            eprintln!();
+        }
+    }
+
+    fn describe(&self, progress: &Progress) -> String {
+        let (&Progress { total_bytes, copied_bytes, verified_bytes, .. }, elapsed) =
+            (progress, self.started.elapsed());
+        let share = |done: u64, all: u64| {
+            let all = all.max(done).max(1);
+            format!(
+                "{} of {} ({} %)",
+                describe_size(done),
+                describe_size(all),
+                done.saturating_mul(100) / all
+            )
+        };
+        if progress.result.is_some() {
+            format!("copied and verified {} in {:.1} s", describe_size(self.sent), elapsed.as_secs_f64())
+        } else if verified_bytes > 0 {
+            format!("verifying and syncing {}", share(verified_bytes, copied_bytes.max(total_bytes)))
+        } else if total_bytes > 0 {
+            let rate =
+                u64::try_from(u128::from(self.sent) * 1000 / elapsed.as_millis().max(1)).unwrap_or(u64::MAX);
+            format!("copying {}, {}/s", share(copied_bytes, total_bytes), describe_size(rate))
+        } else {
+            "measuring the volume".to_owned()
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.end_line();
+    }
+}
