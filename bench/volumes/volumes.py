@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import volume_moves
+import volume_pauses
 import volume_starts
 from harness.programs import KUBELET, run
 from harness.report import main
@@ -14,7 +15,8 @@ def compare(binary: Path) -> list[str]:
         f"The peers are kubelet {kubelet} with containerd, and {tar}.",
         '`make bench BENCH_ARGS="--part volumes"` follows [this method](../README.md#volumes).',
         *("", *volume_starts.table(binary)),
-        *("", *volume_moves.table(binary), ""),
+        *("", *volume_moves.table(binary)),
+        *("", *volume_pauses.table(binary), ""),
     ]
 
 
