@@ -8,7 +8,6 @@
 
 mod holder;
 mod obstacle;
-mod renewals;
 
 use std::sync::Arc;
 
@@ -21,10 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use crate::host::Host;
+use crate::pod::Source;
 use crate::volumes::PodVolumes;
-use crate::worker::Source;
 use holder::Holder;
-pub(crate) use renewals::Renewals;
 
 /// What the worker knows of its pod.
 #[derive(Clone)]

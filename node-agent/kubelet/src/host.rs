@@ -12,8 +12,8 @@ use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::fence::Renewals;
-use crate::freeze::FreezeLock;
+use crate::fence_renewals::Renewals;
+use crate::freeze_lock::FreezeLock;
 use crate::images::Images;
 use crate::metrics::KubeletMetrics;
 use crate::objects::Objects;

@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::eviction::{Eviction, Pressure, Signal};
-use crate::fence::Renewals;
-use crate::freeze::FreezeLock;
+use crate::fence_renewals::Renewals;
+use crate::freeze_lock::FreezeLock;
 use crate::host::{Host, PODS};
 use crate::images::Images;
 use crate::lookup::Lookup;

@@ -36,6 +36,16 @@ pub struct PodContext {
     pub resolv_conf: PathBuf,
 }
 
+/// Where a pod is known from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Its checkpoint; the API has not answered yet.
+    Checkpoint,
+    Api,
+    /// The API no longer has it.
+    Gone,
+}
+
 /// The spec of a pod. The API stores none without it.
 pub(crate) fn pod_spec(pod: &Pod) -> &PodSpec {
     static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);

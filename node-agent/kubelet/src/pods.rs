@@ -26,8 +26,8 @@ use tracing::Instrument;
 use crate::admission::{Demand, Room, Verdict, has_started, is_resized, resize_rank, with_resources_of};
 use crate::eviction::Pressure;
 use crate::host::{Host, PODS};
-use crate::pod::{is_ending, name, namespace, uid};
-use crate::worker::{Desired, EarlierPods, Source, Worker};
+use crate::pod::{Source, is_ending, name, namespace, uid};
+use crate::worker::{Desired, EarlierPods, Worker};
 use crate::{checkpoint, config};
 
 /// A pod with this annotation set to `true` is run by another program, which also writes its status.

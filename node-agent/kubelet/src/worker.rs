@@ -32,7 +32,7 @@ use crate::devices;
 use crate::fence::{self, Fence};
 use crate::host::Host;
 use crate::offline::{Hold, is_preassigned};
-use crate::pod::{PodContext, name, namespace, uid};
+use crate::pod::{PodContext, Source, name, namespace, uid};
 use crate::table::{ContainerView, PodView, Progress};
 use crate::volumes::PodVolumes;
 use actions::{Done, TaskKey};
@@ -47,16 +47,6 @@ pub(crate) struct Desired {
     pub(crate) pod: Arc<Pod>,
     pub(crate) resize_pending: Option<ResizePending>,
     pub(crate) source: Source,
-}
-
-/// Where a pod is known from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
-    /// Its checkpoint; the API has not answered yet.
-    Checkpoint,
-    Api,
-    /// The API no longer has it.
-    Gone,
 }
 
 /// The unpublishing of CSI volumes. As upstream, a pod's deletion waits for it, and its last phase does not.

@@ -2,43 +2,18 @@
 //! passes through no process that could be stalled. Nobody reads it, which would hide the expiry from the others.
 
 use std::io;
-use std::ops::Add;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::time::{
-    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
-    timerfd_create, timerfd_gettime, timerfd_settime,
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_gettime,
+    timerfd_settime,
 };
-use serde::{Deserialize, Serialize};
 
+use crate::BootTime;
 use crate::channel::is_readable;
 
 const ZERO: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
-
-/// A reading of `CLOCK_BOOTTIME`, which nobody can set, and which goes on while the machine is suspended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct BootTime(Duration);
-
-impl BootTime {
-    /// The present.
-    pub fn now() -> Self {
-        Self(clock_gettime(ClockId::Boottime).try_into().unwrap_or_default())
-    }
-
-    /// The time since the boot.
-    pub fn since_boot(self) -> Duration {
-        self.0
-    }
-}
-
-impl Add<Duration> for BootTime {
-    type Output = Self;
-
-    fn add(self, duration: Duration) -> Self {
-        Self(self.0.saturating_add(duration))
-    }
-}
 
 /// Readable from the end of the lease on.
 #[derive(Debug)]
@@ -52,7 +27,7 @@ impl LeaseTimer {
 
     pub(crate) fn set(&self, until: BootTime) -> io::Result<()> {
         // Zero would disarm it.
-        self.set_time(until.0.max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?)
+        self.set_time(until.since_boot().max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?)
     }
 
     /// Makes it never expire.

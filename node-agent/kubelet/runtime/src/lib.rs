@@ -23,6 +23,7 @@ pub mod logs;
 pub mod supervisor;
 
 mod apparmor;
+mod boot_time;
 mod cgroup;
 mod channel;
 mod id_range;
@@ -34,10 +35,10 @@ mod protocol;
 mod sysctl;
 
 pub use apparmor::AppArmor;
+pub use boot_time::BootTime;
 pub use cgroup::{DeviceIo, UsageDetails};
 pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
-pub use lease_timer::BootTime;
 pub use logs::Rotation;
 pub use runtime::{Choice, Config, Runtime, cleanup, handler_program};
 pub use sandbox::{Freeze, Io, Lease, Sandbox, TerminalSize};

@@ -17,11 +17,10 @@ use litek8s_runtime::{BootTime, Lease, RuntimeError, Sandbox};
 use tokio::sync::watch;
 
 use super::obstacle::{Obstacle, shared_paths};
-use super::renewals::{Renewal, Subscription};
 use super::{Input, Output, Permit};
+use crate::fence_renewals::{Renewal, Subscription};
 use crate::host::Host;
-use crate::pod::{name, namespace, uid};
-use crate::worker::Source;
+use crate::pod::{Source, name, namespace, uid};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A restore raises the resourceVersion by 10⁹ at least, counted from its snapshot.

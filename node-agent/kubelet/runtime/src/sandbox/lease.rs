@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Sandbox, expect_done, unexpected};
+use crate::BootTime;
 use crate::channel::{Call, UNKNOWN_MESSAGE};
 use crate::error::{Context, Result, RuntimeError};
-use crate::lease_timer::{BootTime, LeaseTimer};
+use crate::lease_timer::LeaseTimer;
 use crate::protocol::{ParentRequest, Request, WatchdogRequest};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

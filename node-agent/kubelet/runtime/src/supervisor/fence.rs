@@ -13,10 +13,11 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process_group, pidfd_open, pidfd_send_signal};
 
 use super::{Resumer, fork, inheritance};
+use crate::BootTime;
 use crate::cgroup::Cgroup;
 use crate::channel::{is_readable, poll};
 use crate::error::{Context, Result};
-use crate::lease_timer::{BootTime, LeaseTimer};
+use crate::lease_timer::LeaseTimer;
 
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
 const KILL_INTERVAL: Duration = Duration::from_millis(20);

@@ -29,17 +29,17 @@ const FIELD_MANAGER: &str = "litek8s-agent";
 
 /// A renewal that the cluster has stored.
 #[derive(Debug)]
-pub(super) struct Renewal {
+pub(crate) struct Renewal {
     /// From before its request.
-    pub(super) sent: BootTime,
+    pub(crate) sent: BootTime,
     /// The resourceVersion of the write.
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
     /// The UIDs of the pods for which it does not count.
-    pub(super) released: BTreeSet<String>,
+    pub(crate) released: BTreeSet<String>,
 }
 
 /// The answered renewal that was sent last.
-pub(super) type Subscription = watch::Receiver<Option<Arc<Renewal>>>;
+pub(crate) type Subscription = watch::Receiver<Option<Arc<Renewal>>>;
 
 #[derive(Default)]
 pub(crate) struct Renewals {
@@ -49,7 +49,7 @@ pub(crate) struct Renewals {
 
 impl Renewals {
     /// Has a renewal sent now, and further ones while the result lives.
-    pub(super) fn subscribe(&self) -> Subscription {
+    pub(crate) fn subscribe(&self) -> Subscription {
         let subscription = self.newest.subscribe();
         self.subscribed.notify_one();
         subscription
