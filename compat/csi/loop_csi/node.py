@@ -57,7 +57,7 @@ def unstage(request: csi.NodeUnstageVolumeRequest) -> csi.Empty:
     volume, path = Volume(request.volume_id), Path(request.staging_target_path)
     require(not volume.targets(), f"{volume} is unstaged while it is published")
     if kernel.is_mounted(path):
-        require(NODE_ID in volume.nodes(), f"{volume} was detached before it is unstaged")
+        require(NODE_ID in volume.nodes() or volume.is_fenced(), f"{volume} was detached before it is unstaged")
         volume.require_marker(path)
         kernel.unmount(path)
     if NODE_ID in volume.nodes():

@@ -88,6 +88,10 @@ class Volume:
         nodes = self.nodes()
         require(self.kind == Kind.DIRECTORY or nodes == {node}, f"{self} is attached to {nodes} at once")
 
+    def is_fenced(self) -> bool:
+        """Whether the test expects it to be taken from a node that still runs."""
+        return (STORAGE / f"{self.subject}.fenced").exists()
+
     def detach(self, node: str) -> None:
         if node in self.nodes():
             self.require_unused(f"{self} is detached from {node} while it is mounted", timeout=0)

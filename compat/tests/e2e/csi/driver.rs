@@ -78,6 +78,11 @@ impl Driver {
         Ok(faults.iter().try_for_each(|fault| fs::write(self.file_of(fault), fault.kind))?)
     }
 
+    /// Announces that a claim will be taken from a node that still runs.
+    pub(crate) fn expect_forced_detach(&self, claim: &str) -> Result<()> {
+        Ok(fs::write(self.storage.join(format!("{claim}.fenced")), "")?)
+    }
+
     fn file_of(&self, fault: &Fault) -> PathBuf {
         self.storage.join(format!("faults/{}.{}", fault.subject, fault.call))
     }

@@ -125,6 +125,7 @@ mod long {
     /// The node still reaches the storage, which keeps no writer out.
     fn isolated_node(csi: &CsiCluster) -> Result<()> {
         let lab = &csi.cluster.lab;
+        ["web", "late"].iter().try_for_each(|claim| csi.driver.expect_forced_detach(claim))?;
         [Member::Server, NODE_1].iter().try_for_each(|other| lab.lose(&NODE_2, other, None))?;
         csi.await_event("late-0", "ReleasedByFence", "lease has run out")?;
         await_runs(csi, "web", &NODE_1, "Lease")?;
