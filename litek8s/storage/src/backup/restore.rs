@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_daemon::output::printable;
 
 use super::catalog::{Catalog, Choice, describe, is_same_moment};
 use super::jobs::Jobs;
@@ -62,7 +63,13 @@ impl Restore {
             targets.push(target);
         }
         self.replacement(jobs, &targets).check_other_claims(&all).await?;
-        self.apply(jobs, &catalog, &all, &targets).await
+        self.apply(jobs, &catalog, &all, &targets).await?;
+        if targets.iter().filter(|target| target.bound.is_some()).count() > 1 {
+            println!(
+                "Stop an application before you rebind several of its claims, or it may start between two commands."
+            );
+        }
+        Ok(())
     }
 
     /// An application that fails keeps no other one waiting.
@@ -70,7 +77,8 @@ impl Restore {
         let all = missing::inventory(&jobs.client).await?;
         let lost = missing::find(&jobs.client, &all, self.from.as_deref()).await?;
         if lost.is_empty() {
-            println!("no claim is missing its data");
+            let scope = self.from.as_ref().map(|node| format!(" of a node {node:?}")).unwrap_or_default();
+            println!("no claim{scope} is missing its data");
             return Ok(());
         }
         let catalog = Catalog::read(jobs).await?;
@@ -81,7 +89,7 @@ impl Restore {
                     claims.push(claim);
                     backups.push(backup);
                 }
-                Err(error) => eprintln!("error: {error:#}"),
+                Err(error) => report(&error),
             }
         }
         catalog.align(&mut backups);
@@ -104,7 +112,7 @@ impl Restore {
             };
             match restored.await {
                 Ok(()) => left -= group.len(),
-                Err(error) => eprintln!("error: {error:#}"),
+                Err(error) => report(&error),
             }
         }
         ensure!(left == 0, "{left} of {} claims were not restored, and their pods wait", lost.len());
@@ -153,6 +161,10 @@ impl Restore {
         }
         Ok(())
     }
+}
+
+fn report(error: &anyhow::Error) {
+    eprintln!("error: {}", printable(&format!("{error:#}")));
 }
 
 fn warn_of_companions(catalog: &Catalog, targets: &[Target<'_>]) {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::Write;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
@@ -47,14 +49,21 @@ pub(super) struct RestoreServer {
 
 impl RestoreServer {
     pub(super) async fn run(self) -> Result<()> {
+        let password = text::read(&self.password_file)
+            .with_context(|| format!("failed to read the password in {}", self.password_file.display()))?;
         let cancel = CancellationToken::new();
-        let restic = Restic::new(self.repository()?)?.with_cancel(cancel.clone());
+        let restic = Restic::new(self.repository(&password)?)?.with_cancel(cancel.clone());
         let _cancel = cancel.drop_guard();
-        let Self { password_file, passphrase_file, choice, lost, replace, data_dir, node_name, .. } = self;
+        let Self { passphrase_file, choice, lost, replace, data_dir, node_name, .. } = self;
         mounts::wait(&data_dir).await;
         let directory = data_dir.clone();
         let download = spawn_blocking(move || download(&restic, &choice, &directory)).await??;
-        let (file, passphrase_file) = (download.path().to_owned(), passphrase_file.unwrap_or(password_file));
+        // The password's file may have been a pipe, which cannot be read twice.
+        let (reader, mut writer) = std::io::pipe()?;
+        std::thread::spawn(move || writer.write_all(password.as_bytes()));
+        let passphrase_file =
+            passphrase_file.unwrap_or_else(|| format!("/dev/fd/{}", reader.as_raw_fd()).into());
+        let file = download.path().to_owned();
         snapshot::restore_with(
             snapshot::Restore { file, passphrase_file, data_dir, node_name },
             replace,
@@ -63,9 +72,7 @@ impl RestoreServer {
         .await
     }
 
-    fn repository(&self) -> Result<Repository> {
-        let password = text::read(&self.password_file)
-            .with_context(|| format!("failed to read the password in {}", self.password_file.display()))?;
+    fn repository(&self, password: &str) -> Result<Repository> {
         let location = if self.repository.contains(':') {
             self.repository.clone()
         } else {
@@ -73,7 +80,7 @@ impl RestoreServer {
         };
         let variables =
             std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_vec())));
-        Repository::new(&location, None, variables.chain([(PASSWORD.to_owned(), password.into_bytes())]))
+        Repository::new(&location, None, variables.chain([(PASSWORD.to_owned(), password.into())]))
             .context("check --repository, --password-file and the environment's variables")
     }
 }

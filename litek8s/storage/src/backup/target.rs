@@ -1,11 +1,13 @@
 //! Where a backup goes: a new directory on a node, for the claim's volume or for a new one.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::{Snapshot, Task};
+use litek8s_backup::{Failure, Reason, Snapshot, Task};
+use litek8s_daemon::output::printable;
 use litek8s_podspec::local_path::inventory::GENERATION;
 use litek8s_podspec::local_path::transfer::Location;
 use litek8s_podspec::local_path::{self, CREATED, IMPORTED_PREFIX};
@@ -17,6 +19,10 @@ use crate::bind::{self, Claim};
 use crate::generations::Generations;
 use crate::inventory::{Data, Volume};
 use crate::transfer::replace::{Bound, default_folder};
+
+/// How often, and how far apart, an unreachable repository is tried. A node that has just joined has no path to it yet.
+const MAX_ATTEMPTS: u32 = 6;
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The flags that choose another place than the volume's own.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -110,10 +116,25 @@ impl<'a> Target<'a> {
         (task.volume, task.entry, task.generation) = (volume.clone(), entry.clone(), *generation);
         (task.bytes, task.inodes) = (backup.tags.bytes, backup.tags.inodes);
         let name = format!("restore-{:.32}", litek8s_daemon::pki::sha256_fingerprint(entry.as_bytes()));
-        let unpacked = jobs.run(node, &name, Task::Restore(task), &claim.to_string()).await;
-        unpacked
-            .map(drop)
-            .with_context(|| format!("{claim} is unchanged: failed to unpack its backup on {node}"))
+        let mut attempts = 0;
+        loop {
+            let Err(error) = jobs.run(node, &name, Task::Restore(task.clone()), &claim.to_string()).await
+            else {
+                return Ok(());
+            };
+            attempts += 1;
+            let reason = error.downcast_ref::<Failure>().map(|failure| failure.reason);
+            if reason != Some(Reason::Unreachable) || attempts == MAX_ATTEMPTS {
+                let advice = if reason == Some(Reason::Damaged) {
+                    ". An earlier backup may be intact: try --before"
+                } else {
+                    ""
+                };
+                bail!("{claim} is unchanged: failed to unpack its backup on {node}: {error:#}{advice}");
+            }
+            eprintln!("warning: {}; retrying", printable(&error.to_string()));
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Makes the directory a new volume, which waits for the claim.

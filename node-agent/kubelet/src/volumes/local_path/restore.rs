@@ -6,6 +6,9 @@ use litek8s_volume::usage::Usage;
 
 use super::Store;
 
+/// What a file or a directory can take beyond its size, on the usual file systems.
+const BLOCK_SIZE: u64 = 4096;
+
 /// Blocks.
 pub(crate) fn run(
     store: &Store,
@@ -14,11 +17,13 @@ pub(crate) fn run(
     progress: &dyn Fn(Progress),
 ) -> Result<(), Failure> {
     let Restore { snapshot, volume, entry, .. } = request;
-    let needed = Usage { bytes: restic.restore_size(snapshot, request.bytes)?, inodes: request.inodes };
+    let size = restic.restore_size(snapshot, request.bytes)?;
+    let needed = Usage {
+        bytes: size.saturating_add(request.inodes.saturating_mul(BLOCK_SIZE)),
+        inodes: request.inodes,
+    };
     store
-        .create_restored(request, needed, |root| {
-            Ok(restic.restore(snapshot, root, needed.bytes, progress)?)
-        })
+        .create_restored(request, needed, |root| Ok(restic.restore(snapshot, root, size, progress)?))
         .map_err(|error| {
             error.downcast().unwrap_or_else(|error| Failure::new(Reason::Failed, format!("{error:#}")))
         })?;
