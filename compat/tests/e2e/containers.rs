@@ -47,6 +47,8 @@ mod one_writer;
 mod recovery;
 #[path = "containers/resources.rs"]
 mod resources;
+#[path = "containers/restore.rs"]
+mod restore;
 #[path = "containers/streams.rs"]
 mod streams;
 #[path = "containers/usage.rs"]
