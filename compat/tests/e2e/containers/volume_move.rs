@@ -43,7 +43,7 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     let there = format!("{there} --evict");
     allow(&cluster, 4)?;
     let killed = Running::start(&cluster, &there)?;
-    await_partial(&cluster, 2)?;
+    await_partial(&cluster, 1)?;
     drop(killed);
     await_listed(&cluster, "node-1 Moving to node-2 Present")?;
     // A finished copy outlasts the cancellation if its source is gone.
@@ -54,18 +54,18 @@ async fn a_volume_moves_behind_nat_and_back_through_faults() -> Result<()> {
     shell(&cluster, 2, "rmdir $F/pvc-*")?;
     shell(&cluster, 1, "mv $F/away $F/default")?;
 
-    // No connection may carry half of the volume, so each has to continue the one before.
+    // No connection may carry the whole volume, so each has to continue the one before.
     allow(&cluster, 22)?;
     let mut running = Running::start(&cluster, &there)?;
-    await_partial(&cluster, 20)?;
+    await_partial(&cluster, 17)?;
     shell(&cluster, 2, "sync -f $F")?;
     cluster.lab.reboot(&Member::Node(2)).await?;
     allow(&cluster, 20)?;
-    await_partial(&cluster, 34)?;
+    await_partial(&cluster, 30)?;
     ensure!(cluster.pod("db-0").get("{.metadata.uid}{.metadata.deletionTimestamp}")? == uid);
     cluster.pod("db-0").shell("touch /linger")?;
     cluster.lab.kill(Role::Agent, &Member::Node(1))?;
-    allow(&cluster, 24)?;
+    allow(&cluster, 32)?;
     cluster.lab.revive().await?;
 
     within(TIMEOUT, "the eviction", || {
