@@ -27,7 +27,6 @@ use litek8s_daemon::files::{Draft, PRIVATE_FILE};
 use litek8s_raft::{Opened, Replica};
 use serde::{Deserialize, Serialize};
 
-use crate::passphrase::Passphrase;
 use crate::shared::Shared;
 use sealed::{Key, Opening, Sealing};
 
@@ -61,8 +60,11 @@ pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read 
 ///
 /// # Errors
 /// Without a quorum, and when the file would take space that the store needs.
-pub async fn temporary(replica: &Replica, shared: &Shared, passphrase: &[u8]) -> anyhow::Result<(File, u64)> {
-    let passphrase = Passphrase::normalize(passphrase).context("read the passphrase")?;
+pub async fn temporary(
+    replica: &Replica,
+    shared: &Shared,
+    passphrase: String,
+) -> anyhow::Result<(File, u64)> {
     let has_room = replica.disk_status().headroom.is_none_or(|bytes| bytes > replica.snapshot_size());
     ensure!(has_room, "the disk of {} is nearly full: free space", shared.data_dir.display());
     let mut content = content(replica, shared).await.map_err(anyhow::Error::msg)?;

@@ -53,7 +53,7 @@ impl Passphrase {
     }
 
     /// The text to encrypt with, so that a file with these bytes opens the backup. It may be of any length.
-    pub(crate) fn normalize(bytes: &[u8]) -> std::io::Result<String> {
+    pub fn normalize(bytes: &[u8]) -> std::io::Result<String> {
         Ok(Self::of(Path::new(""), bytes)?.normal)
     }
 

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use litek8s_backup::{JOBS_PATH, Reason, Status, Task};
 use litek8s_backup_controller::{Cause, Start};
 use litek8s_cluster::backup::temporary;
+use litek8s_cluster::passphrase::Passphrase;
 use litek8s_podspec::peer::{GRANT_PATH, Grant, Purpose};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -57,7 +58,13 @@ impl RemoteJob {
         }
         let mut content = None;
         if let Task::StoreServer { bytes, .. } = &mut job.task {
-            let written = temporary(&self.api.replica, &self.api.shared, &start.passphrase).await;
+            let passphrase = Passphrase::normalize(&start.passphrase).map_err(|error| {
+                Error::Refused(Cause::new(
+                    Reason::InvalidConfig,
+                    format!("the snapshot's passphrase: {error}"),
+                ))
+            })?;
+            let written = temporary(&self.api.replica, &self.api.shared, passphrase).await;
             let (file, length) = written.map_err(|error| {
                 Error::Refused(Cause::new(
                     "SnapshotFailed",
