@@ -77,6 +77,7 @@ const CAUSES: [(Reason, &str, &[&str]); 9] = [
         "there is no repository",
         &[
             "repository does not exist",
+            "bucket does not exist",
             "config: no such file",
             "<config/> does not exist",
             "config file: lstat: file does not exist",
