@@ -8,6 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_podspec::local_path::inventory::{self, Generation, Inventory};
+use litek8s_podspec::local_path::is_restored;
 
 /// By node, also of those that are off.
 pub(crate) struct Generations(BTreeMap<String, Inventory>);
@@ -33,6 +34,14 @@ impl Generations {
     pub(crate) fn next(&self, volume: &str, stored: u64) -> u64 {
         let highest = self.newest(volume).map_or(stored, |newest| newest.number.max(stored));
         highest.saturating_add(1).max(u64::try_from(Timestamp::now().as_second()).unwrap_or(0))
+    }
+
+    /// Whether a node has announced an entry as an unpacked backup that is no volume's directory.
+    pub(crate) fn is_idle_restore(&self, node: &str, entry: &str) -> bool {
+        is_restored(entry)
+            && self.0.get(node).is_some_and(|own| {
+                own.entries.contains_key(entry) && own.generations.values().all(|newest| newest.path != entry)
+            })
     }
 
     /// The directory that a path of a node leads to.

@@ -9,7 +9,8 @@ use litek8s_backup::Snapshot;
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_crds::backup::has_opted_out;
-use litek8s_podspec::local_path::{DIRECTORY, is_restored};
+use litek8s_podspec::local_path::DIRECTORY;
+use litek8s_podspec::local_path::transfer::Location;
 
 use super::catalog::{Catalog, Choice};
 use super::jobs::retry;
@@ -24,8 +25,9 @@ pub(super) struct Lost<'a> {
     pub(super) claim: Claim,
     volume: &'a Volume,
     has_opted_out: bool,
-    /// The restored entries that some volume has had. Any other one is left by an interrupted restore.
-    used_entries: Vec<String>,
+    /// Directories with a claim's data that no volume names. Those that seem superseded count too: until a node has written
+    /// its Node again, that has the generations of the snapshot.
+    copies: Vec<&'a Volume>,
 }
 
 /// All volumes, once every node answers. So only those of a deleted Node are [`Data::Unknown`].
@@ -58,8 +60,6 @@ pub(super) async fn find<'a>(
 ) -> Result<Vec<Lost<'a>>> {
     let (namespace, generations) =
         (litek8s_cli::Overrides::get().namespace, Generations::read(client).await?);
-    let used_entries =
-        Vec::from_iter(all.iter().filter_map(|it| Some(generations.newest(&it.name)?.path.clone())));
     let mut lost = Vec::new();
     for volume in all {
         let Some(claim) = volume.claim.as_deref().and_then(|claim| Claim::parse(claim).ok()) else {
@@ -73,7 +73,14 @@ pub(super) async fn find<'a>(
                 .get(&claim.name)
                 .await?;
             let has_opted_out = has_opted_out(object.annotations());
-            lost.push(Lost { claim, volume, has_opted_out, used_entries: used_entries.clone() });
+            let copies = all.iter().filter(|it| {
+                (it.name == volume.name || it.claim == volume.claim)
+                    && it.phase.is_none()
+                    && it.data == Data::Present
+                    && (it.path == volume.path
+                        || !generations.is_idle_restore(&it.node, &it.path.to_string_lossy()))
+            });
+            lost.push(Lost { claim, volume, has_opted_out, copies: copies.collect() });
         }
     }
     Ok(lost)
@@ -102,24 +109,19 @@ async fn is_gone(client: &Client, volume: &Volume) -> Result<bool> {
 pub(super) async fn confirm(client: &Client, targets: &[Target<'_>]) -> Result<()> {
     let all = inventory(client).await?;
     let lost = find(client, &all, None).await?;
-    for Target { claim, backup, .. } in targets {
+    for target @ Target { claim, backup, .. } in targets {
         let still = lost.iter().find(|it| it.volume.claim.as_ref() == Some(&backup.tags.claim));
         still
             .with_context(|| format!("{claim} has its data again, and is unchanged"))?
-            .check_no_survivor(&all)?;
+            .check_no_survivor(Some(target.location()))?;
     }
     Ok(())
 }
 
 impl Lost<'_> {
     /// Its backup, unless taking that needs a person's decision.
-    pub(super) fn backup<'a>(
-        &self,
-        all: &[Volume],
-        catalog: &'a Catalog,
-        choice: &Choice,
-    ) -> Result<&'a Snapshot> {
-        self.check_no_survivor(all)?;
+    pub(super) fn backup<'a>(&self, catalog: &'a Catalog, choice: &Choice) -> Result<&'a Snapshot> {
+        self.check_no_survivor(None)?;
         let claim = &self.claim;
         let backup = catalog.choose(&claim.to_string(), choice).map_err(|error| {
             anyhow::anyhow!(
@@ -140,21 +142,19 @@ impl Lost<'_> {
         Ok(backup)
     }
 
-    fn check_no_survivor(&self, all: &[Volume]) -> Result<()> {
-        let Self { claim, volume, used_entries, .. } = self;
-        for copy in all.iter().filter(|it| it.phase.is_none() && it.data == Data::Present) {
-            let (node, path) = (&copy.node, copy.path.display().to_string());
-            let is_unused = is_restored(&path) && copy.path != volume.path && !used_entries.contains(&path);
-            // A renamed node has the volume's own path.
-            let is_current = !copy.superseded || (copy.path == volume.path && volume.data == Data::Unknown);
-            if (copy.name == volume.name || copy.claim == volume.claim) && is_current && !is_unused {
-                bail!(
-                    "{node} has data of {claim}: `litek8s volume rebind {claim} --node {node} --directory {path} --evict` \
-                     uses it, and `litek8s backup restore {claim} --node {node} --evict` the backup"
-                );
-            }
-        }
-        Ok(())
+    /// `unpacked` is what this command has made.
+    fn check_no_survivor(&self, unpacked: Option<Location<'_>>) -> Result<()> {
+        let others = self
+            .copies
+            .iter()
+            .filter(|it| unpacked != Some(Location::new(&it.node, &it.path.to_string_lossy())));
+        let Some(copy) = others.min_by_key(|it| it.superseded) else { return Ok(()) };
+        let (claim, node, path) = (&self.claim, &copy.node, copy.path.display());
+        let age = if copy.superseded { ", which may be older than the backup" } else { "" };
+        bail!(
+            "{node} has data of {claim}{age}: `litek8s volume rebind {claim} --node {node} --directory {path} --evict` \
+             uses it, and `litek8s backup restore {claim} --node {node} --evict` the backup"
+        )
     }
 
     /// A volume stays on a node that exists.

@@ -84,7 +84,7 @@ impl Restore {
         let catalog = Catalog::read(jobs).await?;
         let (mut claims, mut backups) = (Vec::new(), Vec::new());
         for claim in &lost {
-            match claim.backup(&all, &catalog, &self.choice) {
+            match claim.backup(&catalog, &self.choice) {
                 Ok(backup) => {
                     claims.push(claim);
                     backups.push(backup);
