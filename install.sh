@@ -4,7 +4,7 @@
 #   sh install.sh server [FLAGS]       sh install.sh agent --server URL --token TOKEN       sh install.sh
 #
 # It checks the archive's SHA-256, and passes its arguments to `litek8s install` of the binary in it. If the machine
-# lacks only a container runtime, it installs the distribution's.
+# lacks only a container runtime or restic, it installs the distribution's.
 #
 #   LITEK8S_SOURCE   the archive, or the directory with it and SHA256SUMS, as a path or a URL; by default this
 #                    script's directory
@@ -31,6 +31,7 @@ fetch() { # NAME: copies a file of the source into the scratch directory
 }
 
 install_package() { # NAME
+    echo "installing the package $1"
     if command -v apt-get >/dev/null; then
         # One source that is away fails the update, and need not be the package's.
         apt-get update -qq || true
@@ -46,25 +47,39 @@ install_package() { # NAME
     fi
 }
 
-bring_runtime() { # ARGUMENTS of `litek8s install`
-    if command -v crun >/dev/null || command -v runc >/dev/null; then return 0; fi
-    # A token in a pipe can be read only once.
-    case " $* " in *' --dry-run '* | *[\ =]/dev/*) return 0 ;; esac
-    # Nothing is installed while any other check fails.
-    case $("$scratch/litek8s" install "$@" --dry-run 2>/dev/null | awk '/^failed: /') in
-    'failed: runtime: pods need crun or runc')
-        # crun refuses hybrid cgroups.
-        if [ -e /sys/fs/cgroup/unified ]; then packages=runc; else packages='crun runc'; fi
-        ;;
-    'failed: runtime: pods need crun') packages=crun ;;
-    'failed: runtime: pods need runc') packages=runc ;;
-    *) return 0 ;;
-    esac
-    for package in $packages; do
-        echo "installing the package $package"
+install_runtime() { # PACKAGES, of which one is enough
+    for package; do
         if install_package "$package"; then return 0; fi
     done
     die "failed to install a container runtime: install crun or runc, and run this again"
+}
+
+install_restic() {
+    install_package restic || echo "install.sh: failed to install restic, going on without backups" >&2
+}
+
+bring_packages() { # ARGUMENTS of `litek8s install`
+    if { command -v crun || command -v runc; } >/dev/null && command -v restic >/dev/null; then return 0; fi
+    # An upgrade, or the first step of a restore. It has no dry run.
+    if [ $# = 0 ]; then
+        command -v restic >/dev/null || grep -qs '^X-SkipChecks=.*restic' /etc/systemd/system/litek8s-*.service || install_restic
+        return 0
+    fi
+    # A token in a pipe can be read only once.
+    case " $* " in *' --dry-run '* | *[\ =]/dev/*) return 0 ;; esac
+    findings=$("$scratch/litek8s" install "$@" --dry-run 2>/dev/null) || true
+    # Nothing is installed while any other check fails.
+    case $(printf '%s\n' "$findings" | awk '/^failed: /') in
+    '') ;;
+    'failed: runtime: pods need crun or runc')
+        # crun refuses hybrid cgroups.
+        if [ -e /sys/fs/cgroup/unified ]; then install_runtime runc; else install_runtime crun runc; fi
+        ;;
+    'failed: runtime: pods need crun') install_runtime crun ;;
+    'failed: runtime: pods need runc') install_runtime runc ;;
+    *) return 0 ;;
+    esac
+    case $findings in *'warning: restic: restic is missing'*) install_restic ;; esac
 }
 
 # Everything is in this function, so a download of this script that breaks off runs nothing.
@@ -112,7 +127,7 @@ main() {
     tar -xzf "$scratch/$archive" -C "$scratch" --no-same-owner litek8s
     "$scratch/litek8s" --version ||
         die "the binary does not run here: it needs a 64-bit system with glibc 2.28 or later, and a TMPDIR without noexec"
-    bring_runtime "$@" </dev/null
+    bring_packages "$@" </dev/null
     # The program takes this shell's place, and removes a token from what `ps` shows. It reads itself from the descriptor.
     exec 9<"$scratch/litek8s"
     rm -rf "$scratch"

@@ -37,7 +37,7 @@ Architecture: {architecture}
 Maintainer: litek8s
 Installed-Size: {kib}
 Depends: libc6 (>= {glibc}), libgcc-s1
-Recommends: crun | runc, ca-certificates
+Recommends: crun | runc, restic, ca-certificates
 Section: admin
 Priority: optional
 Description: Small, highly available Kubernetes cluster in one binary

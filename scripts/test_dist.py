@@ -98,6 +98,12 @@ class Dist(unittest.TestCase):
         self.assertNotIn("apt-get", self.install(PATH=path, SAYS=f"{lacking}\nfailed: ports: 6443/tcp is in use"))
         self.assertNotIn("apt-get", self.install(PATH=path))
 
+    def test_restic_is_installed_likewise_and_its_failure_stops_nothing(self) -> None:
+        lacking = "warning: restic: restic is missing"
+        path = self.programs(crun="", **{"apt-get": 'echo apt-get "$@"; exit 100'})
+        self.assertRegex(self.install(PATH=path, SAYS=lacking), r"(?s)apt-get install .* restic\n.*\[install\].*failed")
+        self.assertNotIn("apt-get", self.install(PATH=path, SAYS=f"{lacking}\nfailed: ports: 6443/tcp is in use"))
+
     def test_a_purge_deletes_the_data_unless_another_installation_has_it(self) -> None:
         """dpkg runs the package's scripts in a root of their own."""
         root = self.scratch / "root"

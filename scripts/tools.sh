@@ -129,6 +129,7 @@ debian_packages() {
 		x86_64-linux-gnu-gcc gcc-x86-64-linux-gnu libc6-dev-amd64-cross
 		qemu-aarch64 qemu-user
 	END
+    [[ $1 != test && $1 != tutorial && $1 != bench ]] || have restic || missing+=(restic)
     [ "$1" != up ] || have crun || have runc || missing+=(crun)
     # For wireguard-go.
     [[ $1 != bench && $1 != upstream ]] || have wg || missing+=(wireguard-tools)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # vm-root.sh [SYSTEM]: makes .tools/roots/SYSTEM.tar, a minimal Debian with systemd as on a new machine. Its /boot has the
-# kernel, and a BusyBox for the initramfs. Unless it is listed below, crun is only a package in /var/cache/apt/archives.
+# kernel, and a BusyBox for the initramfs. Unless listed below, crun and restic are only packages in /var/cache/apt/archives.
 # An archive is made again only when its recipe has changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -37,7 +37,7 @@ add_kernel() {
 finish_installed() {
     local root=$1 contexts=/etc/selinux/default/contexts/files/file_contexts
     rm -f "$root"/var/cache/apt/archives/*.deb
-    apt-get install -qq -y --download-only --no-install-recommends crun
+    apt-get install -qq -y --download-only --no-install-recommends crun restic
     [ ! -e "$root$contexts" ] || chroot "$root" setfiles -m -F -e /proc -e /sys -e /dev "$contexts" /
 }
 

@@ -5,6 +5,7 @@ mod firewall;
 mod kernel;
 mod network;
 mod ranges;
+mod restic;
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -35,6 +36,7 @@ pub(crate) enum Check {
     Ranges,
     Selinux,
     Apparmor,
+    Restic,
 }
 
 #[derive(Debug)]
@@ -85,6 +87,10 @@ pub(crate) fn run(machine: &Machine, plan: &Plan) -> anyhow::Result<()> {
     findings.extend(api_vip::check(&plan.service));
     findings.extend(ranges::check(machine, plan));
     findings.extend(firewall::check(machine, &plan.service));
+    // install.sh installs the package when it sees this warning.
+    if !plan.skipped.contains(&Check::Restic.name()) {
+        findings.extend(restic::check(machine, &plan.service));
+    }
     for finding in &mut findings {
         finding.is_failure &= !plan.skipped.contains(&finding.check.name());
         // A node that runs under SELinux already must stay upgradable.

@@ -88,7 +88,7 @@ fn cgroups(machine: &Machine) -> Option<Finding> {
 }
 
 /// Looks in the service's `PATH`, not in the installer's.
-fn has_program(machine: &Machine, name: &str) -> bool {
+pub(super) fn has_program(machine: &Machine, name: &str) -> bool {
     SYSTEM_PATH.split(':').any(|directory| machine.exists(format!("{directory}/{name}")))
 }
 
