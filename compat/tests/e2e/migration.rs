@@ -48,7 +48,6 @@ fn manifests_and_a_unit_are_checked() -> Result<()> {
         ("edit", "coredns-custom", "rewrite"),
         ("edit", "Widget shop/wrong", "integer"),
         ("blocked", "by-queue", "External"),
-        ("note", "gpu-exporter", "pod resources"),
         ("note", "Service pihole", "are needed for metallb.universe.tf/loadBalancerIPs"),
         (
             "note",
@@ -62,7 +61,7 @@ fn manifests_and_a_unit_are_checked() -> Result<()> {
         ("unchecked", "config.yaml", "no apiVersion"),
     ];
     let report = finds(command, &expected)?;
-    ensure!(report["works"] == json!({"CustomResourceDefinition": 1, "Job": 1}), "{report:#}");
+    ensure!(report["works"] == json!({"CustomResourceDefinition": 1, "Job": 1, "Pod": 1}), "{report:#}");
     ensure!(!report.to_string().contains("hunter2"));
     Ok(())
 }

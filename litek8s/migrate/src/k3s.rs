@@ -143,11 +143,6 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
     for path in paths {
         if path.contains("run/k3s/containerd") || path.ends_with("containerd.sock") {
             found.push((Verdict::Blocked, format!("it mounts {path}, and nodes have no containerd")));
-        } else if path.contains("kubelet/pod-resources") {
-            found.push((
-                Verdict::Note,
-                format!("it mounts {path}, and nodes do not serve the API of pod resources"),
-            ));
         } else if path.contains("/rancher/k3s") {
             found.push((
                 Verdict::Edit,

@@ -5,6 +5,7 @@ use std::path::Path;
 use litek8s_client::Client;
 use litek8s_plugins::{Handler, Plugin};
 
+use crate::host::Host;
 use crate::root::Root;
 
 /// The root directory, and the volumes of its drivers.
@@ -28,12 +29,16 @@ impl Plugins {
     }
 
     /// Never returns.
-    pub(crate) async fn run(&self, devices: &litek8s_devices::Manager) {
+    pub(crate) async fn run(&self, host: &Host) {
+        let (devices, table) = (&host.devices, host.table.clone());
+        let active =
+            move || table.all().iter().filter(|it| !it.progress.finished).map(|it| it.pod.clone()).collect();
         let (root, handler) = (&self.root.path, ByKind { csi: self.csi.clone(), devices: devices.clone() });
         tokio::join!(
             litek8s_plugins::run(root.join("plugins_registry"), handler),
             self.csi.report(),
-            devices.serve(root)
+            devices.serve(root),
+            devices.serve_pod_resources(root, Box::new(active))
         );
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! plugins_registry/, plugins/       the sockets of drivers, and staged volumes
 //! device-plugins/                   kubelet.sock, and the sockets of device plugins
+//! pod-resources/                    kubelet.sock, for exporters
 //! pods/UID/volumes/PLUGIN/NAME      a CSI volume, or a bind mount of a volume whose files are elsewhere
 //! ```
 //!
@@ -25,7 +26,8 @@ const FILE: &str = "kubelet-root.json";
 const VERSION: u32 = 1;
 const PODS: &str = "pods";
 const VOLUMES: &str = "volumes";
-const SOCKET_DIRS: [&str; 3] = ["plugins", "plugins_registry", litek8s_devices::DIRECTORY];
+const SOCKET_DIRS: [&str; 4] =
+    ["plugins", "plugins_registry", litek8s_devices::DIRECTORY, litek8s_devices::POD_RESOURCES];
 /// A file that upstream's kubelet writes into its root at every start.
 const OTHER_KUBELET: &str = "cpu_manager_state";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

@@ -112,6 +112,28 @@ def register(resource: str, socket: Path) -> None:
         channel.unary_unary("/v1beta1.Registration/Register")(request, timeout=60, wait_for_ready=True)
 
 
+def check_pod_resources() -> None:
+    """As an exporter, while the pod `first` has the device `c`. Calls share a connection, and so its header table."""
+    path = "/var/lib/kubelet/pod-resources/kubelet.sock"
+    name, plain = field(1, "first") + field(2, "default"), field(1, "example.com/plain")
+    first = field(1, name, field(3, field(1, "app"), field(2, plain, field(2, "c"))))
+    with grpc.insecure_channel(f"unix:{path}", [("grpc.default_authority", path)]) as channel:
+        for method, request, expected in 2 * [
+            ("v1.PodResourcesLister/List", b"", first),
+            ("v1alpha1.PodResourcesLister/List", b"", first),
+            ("v1.PodResourcesLister/Get", name, first),
+            ("v1.PodResourcesLister/Get", field(1, "other"), b"UNKNOWN"),
+            ("v1.PodResourcesLister/GetAllocatableResources", b"", field(1, plain, *(field(2, it) for it in IDS))),
+            ("v1.PodResourcesLister/Watch", b"", b"UNIMPLEMENTED"),
+        ]:
+            try:
+                response = channel.unary_unary(f"/{method}")(request, timeout=60)
+            except grpc.RpcError as error:
+                response = error.code().name.encode()
+            if expected not in response:
+                raise SystemExit(f"{method} returned {response!r}")
+
+
 def write_cdi_spec() -> None:
     common = {
         "deviceNodes": [{"path": "/dev/cdi", "hostPath": "/dev/loop-control"}],

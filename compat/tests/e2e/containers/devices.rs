@@ -90,6 +90,7 @@ fn allocation(cluster: &Cluster) -> Result<()> {
     let script = "echo $IDS; id -G; true >/dev/cdi && grep -c ociVersion /driver/hook";
     cluster.pod("cdi").await_output(script, "a\n1000 44\n1\n")?;
     await_on_node(cluster, "grep cdi /var/log/plugin/calls", "cdi Allocate a\ncdi PreStartContainer a\n")?;
+    cluster.pod("plugin").shell("cd /source && python3 -c 'import plugin; plugin.check_pod_resources()'")?;
     cluster.kubectl.ok(&["delete", "pod", "stuck", "--timeout=90s"]).map(drop)
 }
 

@@ -13,7 +13,9 @@ spec:
         - {name: cdi, mountPath: /cdi}
         - {name: sockets, mountPath: /var/lib/kubelet/device-plugins}
         - {name: registry, mountPath: /var/lib/kubelet/plugins_registry}
+        - {name: resources, mountPath: /var/lib/kubelet/pod-resources}
   volumes:
+    - {name: resources, hostPath: {path: /var/lib/kubelet/pod-resources, type: Directory}}
     - {name: source, configMap: {name: plugin}}
     - {name: control, hostPath: {path: /var/log/plugin, type: DirectoryOrCreate}}
     - {name: cdi, hostPath: {path: /run/cdi, type: DirectoryOrCreate}}

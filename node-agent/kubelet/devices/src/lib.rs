@@ -16,6 +16,7 @@ mod inventory;
 mod messages;
 mod plugin;
 mod pod_devices;
+mod pod_resources;
 mod registry;
 mod socket;
 
@@ -25,4 +26,4 @@ pub use inventory::Inventory;
 pub use messages::{ContainerEdits, DeviceSpec, Mount};
 pub use plugin::is_extended_resource;
 pub use pod_devices::Manager;
-pub use socket::{DIRECTORY, remove_socket};
+pub use socket::{DIRECTORY, POD_RESOURCES, remove_socket};

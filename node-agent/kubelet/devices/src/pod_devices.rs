@@ -218,7 +218,7 @@ impl Manager {
         self.0.registry.inventory.borrow().listed(&key.resource)
     }
 
-    fn allocations(&self) -> MutexGuard<'_, Allocations> {
+    pub(crate) fn allocations(&self) -> MutexGuard<'_, Allocations> {
         self.0.allocations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -34,7 +34,8 @@ impl Registry {
 
     /// Serves `v1beta1.Registration`. Returns only if it cannot.
     pub(crate) async fn serve(&self, root: &Path) {
-        match socket::listen(root) {
+        let directory = root.join(socket::DIRECTORY);
+        match socket::listen(&directory) {
             Ok(listener) => {
                 let (this, root) = (self.clone(), root.to_owned());
                 let method =
@@ -42,7 +43,6 @@ impl Registry {
                 litek8s_plugins::serve(listener, method).await;
             }
             Err(error) => {
-                let directory = root.join(socket::DIRECTORY);
                 tracing::warn!(directory = %directory.display(), %error, "failed to listen for device plugins, continuing without");
             }
         }

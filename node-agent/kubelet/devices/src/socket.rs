@@ -1,4 +1,4 @@
-//! `kubelet.sock`, where plugins register, and their own sockets beside it. No other kind of file is removed.
+//! `kubelet.sock`, for plugins and for exporters, and the plugins' own sockets. No other kind of file is removed.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -11,11 +11,12 @@ use tokio::net::UnixListener;
 
 /// The directory of the sockets, in the kubelet's root.
 pub const DIRECTORY: &str = "device-plugins";
+/// The directory of the pod resources API, in the kubelet's root.
+pub const POD_RESOURCES: &str = "pod-resources";
 const SOCKET: &str = "kubelet.sock";
 
 /// Makes the running plugins register again: some watch for the loss of their own socket, others for a new one of ours.
-pub(crate) fn listen(root: &Path) -> io::Result<UnixListener> {
-    let directory = root.join(DIRECTORY);
+pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
     let path = directory.join(SOCKET);
     if UnixStream::connect(&path).is_ok() {
         return Err(io::Error::other("another kubelet listens there: stop it and restart the agent"));
@@ -39,10 +40,10 @@ pub(crate) fn endpoint(root: &Path, name: &str) -> Result<Endpoint, String> {
     Ok(Endpoint::new(root.join(DIRECTORY).join(relative)))
 }
 
-/// Removes `kubelet.sock` below this root, unless another kubelet listens there. Blocks.
+/// Removes each `kubelet.sock` below this root, unless another kubelet listens there. Blocks.
 pub fn remove_socket(root: &Path) -> io::Result<()> {
-    let path = root.join(DIRECTORY).join(SOCKET);
-    if UnixStream::connect(&path).is_ok() { Ok(()) } else { remove(&path) }
+    let paths = [DIRECTORY, POD_RESOURCES].map(|directory| root.join(directory).join(SOCKET));
+    paths.iter().filter(|path| UnixStream::connect(path).is_err()).try_for_each(|path| remove(path))
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -60,12 +61,11 @@ mod tests {
         let path = |name: &str| root.path().join(DIRECTORY).join(name);
         fs::create_dir(path("")).unwrap();
         fs::write(path("file"), "").unwrap();
-        let (other, _plugin) =
-            (listen(root.path()).unwrap(), UnixListener::bind(path("plugin.sock")).unwrap());
+        let (other, _plugin) = (listen(&path("")).unwrap(), UnixListener::bind(path("plugin.sock")).unwrap());
         remove_socket(root.path()).unwrap();
-        assert!(listen(root.path()).is_err() && path("plugin.sock").exists());
+        assert!(listen(&path("")).is_err() && path("plugin.sock").exists());
         drop(other);
-        listen(root.path()).unwrap();
+        listen(&path("")).unwrap();
         assert!(!path("plugin.sock").exists() && path("file").exists());
     }
 

@@ -14,5 +14,5 @@ mod tests;
 
 pub use grpc::{CallError, Endpoint, Responses};
 pub use registration::{Handler, Plugin, run};
-pub use server::serve;
+pub use server::{Server, serve};
 pub use tonic::Code;
