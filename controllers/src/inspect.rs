@@ -3,6 +3,7 @@
 //!
 //! Each command reads one [`Snapshot`] and runs the controllers' own decision code on it; it never writes.
 
+mod backups;
 mod doctor;
 mod drain;
 mod embed;
@@ -27,6 +28,7 @@ use futures::future::BoxFuture;
 use litek8s_crds::names;
 use serde::Serialize;
 
+pub use backups::LastBackup;
 pub use doctor::{MeshDiagnosis, Reported, VipDiagnosis, diagnose_mesh, diagnose_vips};
 pub use embed::{client, policy_reason, vip_explanation};
 pub use finding::{Area, Finding, Severity};

@@ -142,6 +142,7 @@ interface Claim extends Row {
   class: string | null;
   capacity: string | null;
   volume: string | null;
+  backup: { state: "complete"; time: string } | { state: "none" | "excluded" | "unknown" } | null;
 }
 
 interface ChainLink {

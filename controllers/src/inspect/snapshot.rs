@@ -23,6 +23,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::core::NamespaceResourceScope;
 use kube::{Client, ResourceExt};
 use litek8s_client::{Object, Selector};
+use litek8s_crds::backup::BackupConfig;
 use litek8s_crds::extended::{VipGateway, VipNetwork};
 use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
 use litek8s_crds::{BgpPeer, MeshPeer, VipConfig, VipGuard, VipPlacement, names};
@@ -133,6 +134,7 @@ snapshot! {
         volumes: PersistentVolume,
         csi_nodes: CSINode,
         attachments: VolumeAttachment,
+        backup_configs: BackupConfig,
     }
 }
 

@@ -7,12 +7,14 @@
 //! What cannot be read is a finding of its own, so a report never claims more than was seen. The mesh and the VIPs are
 //! judged by the controllers' own code, in [`litek8s_controllers::inspect`].
 
+mod backups;
 mod chain;
 mod claims;
 mod command;
 mod diagnosis;
 mod dns;
 mod events;
+mod fences;
 mod ingresses;
 mod local;
 mod local_volumes;
@@ -115,6 +117,8 @@ async fn examine(
     network::check_vips(VipDiagnosis::new(&cluster), &cluster, &mut report);
     probes::run(&cluster, answers, mode, &mut report).await;
     ingresses::check(&cluster, &mut report);
+    fences::check(&cluster, &mut report);
+    backups::check(&cluster, &mut report);
     (report, Some(cluster))
 }
 

@@ -7,6 +7,7 @@ use kube::ResourceExt;
 use litek8s_podspec::local_path::inventory::{self, Generation, Inventory, claim_of};
 use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, TARGET};
 
+use crate::backups::restore_fix;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// By node.
@@ -62,14 +63,6 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     }
 }
 
-/// How a claim whose node is lost gets data again.
-pub(crate) fn backup_fix(claim: &str) -> String {
-    format!(
-        "unpack a backup on another node, then `litek8s volume rebind {claim} --node NODE --directory DIR --evict`; \
-         with an empty directory the application starts without its data"
-    )
-}
-
 /// The finding about a bound volume whose data is not where it says, and the copy that it names.
 fn misplaced<'a>(
     cluster: &Snapshot,
@@ -117,7 +110,7 @@ fn misplaced<'a>(
         return Some((found("VolumeOnOtherNode", message, fix), Some(copy)));
     }
     let message = format!("its data is on {old}, which is no longer in the cluster");
-    let fix = format!("join that machine again; or {}", backup_fix(claim));
+    let fix = format!("join that machine again; or {}", restore_fix(cluster, claim));
     is_gone.then(|| (found("VolumeWithoutNode", message, fix), None))
 }
 

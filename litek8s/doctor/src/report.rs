@@ -1,5 +1,6 @@
 //! The result of a diagnosis, and its text. Pure.
 
+pub(crate) mod backups;
 mod chain;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,9 @@ pub struct Report {
     /// In place of the areas, if one object was asked about: what it depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     chain: Vec<chain::Link>,
+    /// The last backup of each local claim.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) backups: Vec<backups::ClaimBackup>,
     /// What is no fault of the cluster, and yet may be why one application does not answer. Only a chain shows it.
     #[serde(skip)]
     pub(crate) chain_only: Vec<Finding>,
@@ -138,6 +142,7 @@ impl fmt::Display for Report {
             let state = severity.map_or_else(|| "ok".to_owned(), |severity| severity.to_string());
             writeln!(formatter, "{area:8}  {state:5}  {}", printable(summary))?;
         }
+        backups::print(&self.backups, formatter)?;
         chain::print(&self.chain, formatter)?;
         if let Some(status) = &self.agent {
             print_agent(status, formatter)?;

@@ -5,9 +5,9 @@ use kube::ResourceExt;
 use litek8s_controllers::inspect::objects::{controller, key};
 use litek8s_controllers::inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};
 use litek8s_podspec::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
-use litek8s_podspec::{claim_name, matches_node, matches_node_selector};
+use litek8s_podspec::{claim_name, fence, matches_node, matches_node_selector};
 
-use crate::local_volumes::backup_fix;
+use crate::backups::restore_fix;
 use crate::nodes::is_out_of_service;
 use crate::{Area, Finding, Severity, Snapshot};
 
@@ -20,6 +20,9 @@ pub(crate) fn problem(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
         return local_volume(cluster, pod).or_else(|| tied_to().map(waits));
     }
     let host = cluster.states.failed_host(pod)?;
+    if fence::is_in_force(pod) && tied_to().is_none() {
+        return Some(effect(pod, host, "it is fenced, and is replaced when its lease has run out"));
+    }
     if host.state == NodeState::CutOff || !host.state.is_lost() {
         let stands_in = |other: &&Pod| {
             other.metadata.namespace == pod.metadata.namespace
@@ -122,7 +125,7 @@ fn local_volume(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
         let cure = format!(
             "bring {0} back. If it is gone for good and stays off, `kubectl delete node {0}`, {1}",
             node.name,
-            backup_fix(&format!("{namespace}/{claim}"))
+            restore_fix(cluster, &format!("{namespace}/{claim}"))
         );
         Some(match node.state.is_lost() {
             true => waits(pod, node, "VolumeOnLostNode", message)

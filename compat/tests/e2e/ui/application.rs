@@ -71,6 +71,7 @@ pub(super) fn a_host_name_leads_to_the_crash(browser: &mut Chromium) -> Result<(
 /// The policy `closed` must isolate `shout`.
 pub(super) fn fill_and_drops_are_shown(browser: &mut Chromium) -> Result<()> {
     browser.click("nav a", "Volumes")?;
+    browser.sees("tr:has(.fill) .pill.warn", "none")?;
     browser.click("tr:has(.fill) a.name", "default/orders")?;
     browser.sees(".chain li", "PersistentVolume ")?;
     browser.screenshot("volumes")?;

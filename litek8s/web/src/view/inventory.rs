@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
 use litek8s_controllers::inspect::objects::{ports, title};
-use litek8s_controllers::inspect::{Finding, Severity, Snapshot};
+use litek8s_controllers::inspect::{Finding, LastBackup, Severity, Snapshot};
 use serde::Serialize;
 
 use super::{Notice, notices};
@@ -46,6 +46,7 @@ struct Claim {
     class: Option<String>,
     capacity: Option<String>,
     volume: Option<String>,
+    backup: Option<LastBackup>,
 }
 
 pub(crate) fn inventory(cluster: &Snapshot, findings: &[Finding]) -> Inventory {
@@ -60,7 +61,7 @@ pub(crate) fn inventory(cluster: &Snapshot, findings: &[Finding]) -> Inventory {
     let services = cluster.services.iter().map(|one| row(one, service(one), &worst));
     Inventory {
         entrances: ingresses.chain(services).collect(),
-        claims: cluster.claims.iter().map(|one| row(one, claim(one), &worst)).collect(),
+        claims: cluster.claims.iter().map(|one| row(one, claim(cluster, one), &worst)).collect(),
         notices: notices([
             ("Ingress", cluster.ingresses.access()),
             ("Service", cluster.services.access()),
@@ -106,12 +107,13 @@ fn service(service: &Service) -> Entrance {
     Entrance { addresses: published.chain(own).cloned().collect(), ports: ports.collect() }
 }
 
-fn claim(claim: &PersistentVolumeClaim) -> Claim {
+fn claim(cluster: &Snapshot, claim: &PersistentVolumeClaim) -> Claim {
     let (spec, status) = (claim.spec.as_ref(), claim.status.as_ref());
     Claim {
         phase: status.and_then(|status| status.phase.clone()),
         class: spec.and_then(|spec| spec.storage_class_name.clone()),
         capacity: status.and_then(|status| Some(status.capacity.as_ref()?.get("storage")?.0.clone())),
         volume: spec.and_then(|spec| spec.volume_name.clone()),
+        backup: cluster.last_backup(claim),
     }
 }

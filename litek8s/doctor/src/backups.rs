@@ -1,0 +1,146 @@
+//! Each local claim's last good backup, and the backups that fail. Pure.
+
+use jiff::{SignedDuration, Timestamp};
+use litek8s_controllers::inspect::LastBackup;
+use litek8s_controllers::inspect::objects::{key, title};
+use litek8s_crds::backup::{self, BackupConfig, Task};
+
+use crate::report::backups::ClaimBackup;
+use crate::{Area, Finding, Report, Severity, Snapshot};
+
+/// How long after its time a run may begin, or a wrong clock make it seem so.
+const SCHEDULE_TOLERANCE: SignedDuration = SignedDuration::from_hours(1);
+const RETRY: &str = "remove that cause; the backup is retried, and `litek8s backup run` retries it now";
+
+pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
+    let listed = |claim| Some(ClaimBackup { claim: key(claim), last: cluster.last_backup(claim)? });
+    report.backups = cluster.claims.sorted().filter_map(listed).collect();
+    if let Some(config) = cluster.backup_config() {
+        report.findings.extend(failures(config).into_iter().chain(stopped(config, cluster.now)));
+    } else if report.backups.iter().any(|it| it.last == LastBackup::None) {
+        report.summarize(Area::Runtime, "no backups: a BackupConfig turns them on");
+    }
+}
+
+fn warning(object: String, reason: &str, message: String, fix: &str) -> Finding {
+    Finding::new(Severity::Warning, Area::Runtime, object, reason, message).with_cure(fix)
+}
+
+fn failures(config: &BackupConfig) -> Vec<Finding> {
+    // Without the repository, everything else fails too.
+    if let Some(ready) = config.condition(backup::READY).filter(|it| it.status == "False") {
+        return vec![warning(title(config), &ready.reason, ready.message.clone(), RETRY)];
+    }
+    let Some(status) = &config.status else { return Vec::new() };
+    let failed = |(object, reason, task): (String, &str, &Task)| {
+        let failure = task.failure.as_ref()?;
+        Some(warning(object, reason, format!("{}: {}", failure.reason, failure.message), RETRY))
+    };
+    let claims =
+        status.claims.iter().map(|(claim, task)| (format!("the backup of {claim}"), "BackupFailed", task));
+    let others = [
+        (title(config), "ServerBackupFailed", &status.server),
+        (title(config), "MaintenanceFailed", &status.maintenance),
+    ];
+    claims.chain(others).filter_map(failed).collect()
+}
+
+/// A schedule that starts no run has no failure to show.
+fn stopped(config: &BackupConfig, now: Timestamp) -> Option<Finding> {
+    if config.spec.suspend {
+        let fix = r#"`kubectl patch backupconfig default --type=merge -p '{"spec":{"suspend":false}}'`"#;
+        return Some(warning(title(config), "BackupsSuspended", "no backup is scheduled".to_owned(), fix));
+    }
+    let due = match &config.status {
+        Some(status) => status.next_schedule_time.as_ref()?.0,
+        None => config.metadata.creation_timestamp.as_ref()?.0,
+    };
+    let fix =
+        "`kubectl describe backupconfig` shows what still runs; a leader older than 0.3.0 takes no backups";
+    (now.duration_since(due) > SCHEDULE_TOLERANCE)
+        .then(|| warning(title(config), "BackupOverdue", format!("the run of {due:.0} has not begun"), fix))
+}
+
+/// How a claim whose node is lost gets data again.
+pub(crate) fn restore_fix(cluster: &Snapshot, claim: &str) -> String {
+    match cluster.backup_config().and_then(|config| config.claim(claim)?.last_backup.as_ref()) {
+        Some(last) => format!(
+            "`litek8s backup restore {claim} --node NODE --evict`, which lacks what was written after {:.0}",
+            last.time.0
+        ),
+        None => format!(
+            "unpack a backup on another node, then `litek8s volume rebind {claim} --node NODE --directory DIR --evict`; \
+             with an empty directory the application starts without its data"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_controllers::inspect::Listed;
+    use litek8s_controllers::inspect::request::Failure;
+    use litek8s_podspec::local_path::NODE;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster, found};
+
+    const TIME: &str = "2026-01-01T00:00:00Z";
+
+    fn config(spec: &Value, status: &Value) -> Listed<BackupConfig> {
+        all(json!([{"metadata": {"name": "default"}, "spec": spec, "status": status}]))
+    }
+
+    #[test]
+    fn each_local_claim_has_a_backup_of_its_own_volume_or_none() {
+        let claim = |name, wanted| json!({"metadata": {"namespace": "n", "name": name, "annotations": {backup::ANNOTATION_BACKUP: wanted}}, "spec": {"volumeName": name}});
+        let local = |name| json!({"metadata": {"name": name, "annotations": {NODE: "a"}}});
+        let of = |volume| {
+            config(
+                &json!({}),
+                &json!({"claims": {"n/db": {"volume": volume, "lastBackup": {"snapshot": "1", "time": TIME}}}}),
+            )
+        };
+        let mut cluster = cluster(&[]);
+        cluster.claims = all(json!([claim("cache", "false"), claim("csi", ""), claim("db", "")]));
+        cluster.volumes = all(json!([local("cache"), {"metadata": {"name": "csi"}}, local("db")]));
+        for (configs, expected) in [
+            (Listed::default(), "none"),
+            (of("db"), TIME),
+            (of("earlier"), "none"),
+            (Listed::failed(Failure::new(Some(403), "no")), "unknown"),
+        ] {
+            cluster.backup_configs = configs;
+            let mut report = Report::default();
+            check(&cluster, &mut report);
+            let table = format!("\nCLAIM    LAST BACKUP\nn/db     {expected}\nn/cache  excluded\n");
+            assert!(report.to_string().ends_with(&table), "{report}");
+        }
+    }
+
+    #[test]
+    fn one_cause_is_one_finding() {
+        let failed = json!({"failure": {"reason": "RepositoryFull"}});
+        let not_ready = json!([{"type": "Ready", "status": "False", "reason": "WrongPassword", "message": "", "lastTransitionTime": TIME}]);
+        for (suspend, status, expected) in [
+            (false, json!({"nextScheduleTime": TIME, "claims": {"n/db": {"pending": true}}}), ""),
+            (
+                false,
+                json!({"nextScheduleTime": "2025-12-31T03:00:00Z"}),
+                "look BackupConfig default: BackupOverdue",
+            ),
+            (true, json!({}), "look BackupConfig default: BackupsSuspended"),
+            (false, json!({"claims": {"n/db": failed}}), "look the backup of n/db: BackupFailed"),
+            (false, json!({"server": failed}), "look BackupConfig default: ServerBackupFailed"),
+            (
+                false,
+                json!({"conditions": not_ready, "server": failed}),
+                "look BackupConfig default: WrongPassword",
+            ),
+        ] {
+            let mut cluster = cluster(&[]);
+            cluster.backup_configs = config(&json!({"suspend": suspend}), &status);
+            assert_eq!(found(|report| check(&cluster, report)).join("; "), expected);
+        }
+    }
+}
