@@ -32,7 +32,7 @@ mod label_keys;
 #[path = "containers/lifecycle.rs"]
 mod lifecycle;
 #[path = "containers/local_path.rs"]
-mod local_path;
+pub(crate) mod local_path;
 #[path = "containers/members.rs"]
 mod members;
 #[path = "containers/monitoring.rs"]
@@ -40,7 +40,7 @@ mod monitoring;
 #[path = "containers/network.rs"]
 mod network;
 #[path = "containers/newest_copy.rs"]
-mod newest_copy;
+pub(crate) mod newest_copy;
 #[path = "containers/one_writer.rs"]
 mod one_writer;
 #[path = "containers/recovery.rs"]

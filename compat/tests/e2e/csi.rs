@@ -5,7 +5,7 @@ mod bad_driver;
 #[path = "csi/cluster.rs"]
 mod cluster;
 #[path = "csi/driver.rs"]
-mod driver;
+pub(crate) mod driver;
 #[path = "csi/features.rs"]
 mod features;
 #[path = "csi/fencing.rs"]

@@ -177,7 +177,7 @@ pub(super) fn await_listed(cluster: &Cluster, cells: &str) -> Result<()> {
     })
 }
 
-pub(super) fn volume(cluster: &Cluster, arguments: &str) -> Result<String> {
+pub(crate) fn volume(cluster: &Cluster, arguments: &str) -> Result<String> {
     let mut command = Command::new(cluster.program());
     command.arg("volume").args(arguments.split(' ')).env("KUBECONFIG", cluster.lab.kubeconfig());
     let output = command.output()?;

@@ -186,7 +186,7 @@ fn await_rows(cluster: &Cluster, app: &str, rows: &str) -> Result<()> {
     cluster.pod(&format!("{app}-0")).await_output("cat /data/rows", rows)
 }
 
-fn snapshot(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
+pub(crate) fn snapshot(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
     let [file, passphrase] =
         ["snapshot", "passphrase"].map(|name| cluster.lab.data_dir(&Member::Server).with_extension(name));
     std::fs::write(&passphrase, "a long passphrase")?;
@@ -212,7 +212,7 @@ fn doctor(cluster: &Cluster) -> Result<String> {
 }
 
 /// The fix of the finding with this reason, once `doctor` has it. A silent node fails after 40 s.
-fn advice(cluster: &Cluster, reason: &str) -> Result<String> {
+pub(crate) fn advice(cluster: &Cluster, reason: &str) -> Result<String> {
     within(Duration::from_secs(120), reason, || {
         let text = doctor(cluster)?;
         let mut lines = text.lines().skip_while(|line| line.starts_with(' ') || !line.contains(reason));
@@ -230,7 +230,7 @@ fn await_no_advice(cluster: &Cluster) -> Result<()> {
 }
 
 /// Runs the commands of a fix.
-fn follow(cluster: &Cluster, fix: &str) -> Result<()> {
+pub(crate) fn follow(cluster: &Cluster, fix: &str) -> Result<()> {
     for command in fix.split('`').skip(1).step_by(2) {
         match command.strip_prefix("kubectl ") {
             Some(arguments) => cluster.kubectl.ok(&Vec::from_iter(arguments.split(' ')))?,

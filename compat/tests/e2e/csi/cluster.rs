@@ -21,7 +21,7 @@ impl CsiCluster {
     pub(super) async fn start(name: &str, images: &[&str]) -> Result<Self> {
         let images = [&["busybox", "csi"], images].concat();
         let cluster = Cluster::with_lossy_disks(name, Layout::lan(2), Runtime::Auto, &images).await?;
-        let started = Self { driver: Driver::install(&cluster)?, cluster };
+        let started = Self { driver: Driver::install(&cluster, &NODE_1)?, cluster };
         started.await_value(&["csinodes"], "{..nodeID}", "id-of-node-1 id-of-node-2")?;
         Ok(started)
     }

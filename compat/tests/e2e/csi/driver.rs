@@ -6,10 +6,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, within};
+use litek8s_lab::Member;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{NODE_1, TIMEOUT};
+use super::TIMEOUT;
 
 pub(super) const NAME: &str = "loop.csi.litek8s.dev";
 pub(super) const ATTACH: &str = "ControllerPublishVolume";
@@ -58,17 +59,17 @@ pub(super) fn subjects(faults: &[Fault]) -> Vec<&str> {
     faults.iter().map(|fault| fault.subject.as_str()).collect()
 }
 
-pub(super) struct Driver {
+pub(crate) struct Driver {
     storage: PathBuf,
 }
 
 impl Driver {
-    pub(super) fn install(cluster: &Cluster) -> Result<Self> {
+    pub(crate) fn install(cluster: &Cluster, controller_node: &Member) -> Result<Self> {
         // Beside the nodes' disks, so that `dev down` removes it.
         let disks = Path::new("/var/lib/litek8s-dev").join(cluster.lab.topology().name().as_str());
         let storage = disks.join("csi-storage");
         let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/csi/install.sh"));
-        script.arg(&storage).arg(NODE_1.to_string()).env("KUBECONFIG", cluster.lab.kubeconfig());
+        script.arg(&storage).arg(controller_node.to_string()).env("KUBECONFIG", cluster.lab.kubeconfig());
         let output = script.output()?;
         ensure!(output.status.success(), "{output:?}");
         Ok(Self { storage })

@@ -3,6 +3,7 @@
 //! - a response comes from the application that was asked;
 //! - no connection passes a NetworkPolicy that forbids it, or bypasses a gateway;
 //! - a single-writer pod has one writer, and a VIP at most one holder, except just after a pause or a silent switch;
+//! - a database has every row that it has acknowledged;
 //! - a silence under 35 s ends no pod, and neither its Node nor a single-writer pod stops being ready.
 //!
 //! After each round of faults, and while they last, every client that can reach a live replica has to be served.
@@ -18,6 +19,8 @@ mod bad_day;
 mod checker;
 #[path = "seeded/connections.rs"]
 mod connections;
+#[path = "seeded/databases.rs"]
+mod databases;
 #[path = "seeded/episode.rs"]
 mod episode;
 #[path = "seeded/features.rs"]
@@ -28,6 +31,10 @@ mod injector;
 mod model;
 #[path = "seeded/monitor.rs"]
 mod monitor;
+#[path = "seeded/operations.rs"]
+mod operations;
+#[path = "seeded/postgres.rs"]
+mod postgres;
 #[path = "seeded/schedule.rs"]
 mod schedule;
 #[path = "seeded/survivors.rs"]
@@ -61,7 +68,7 @@ fn applications_answer_under_overlapping_faults() -> Result<()> {
 }
 
 fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
-    with_cluster(name, sites, async |episodes, schedule| {
+    with_cluster(name, sites, Workloads::Features, async |episodes, schedule| {
         let begun = Instant::now();
         for (fault, seconds) in FIRST_SILENCES {
             episodes.harmless(&schedule.silence(fault, Duration::from_secs(seconds))).await?;
@@ -77,9 +84,17 @@ fn run(name: &str, sites: Sites, duration: Duration) -> Result<()> {
     })
 }
 
+/// What runs beside the applications.
+#[derive(Clone, Copy)]
+enum Workloads {
+    Features,
+    Databases,
+}
+
 fn with_cluster(
     name: &str,
     sites: Sites,
+    workloads: Workloads,
     faults: impl AsyncFnOnce(&mut Episodes<'_, '_>, &mut Schedule) -> Result<()>,
 ) -> Result<()> {
     let seed = seed("LITEK8S_FAULTS_SEED", SEED)?;
@@ -99,7 +114,10 @@ fn with_cluster(
         Some(program) => lab.agent_program(&model::NODE_3, std::fs::canonicalize(program)?),
         None => lab,
     };
-    let cluster = runtime.block_on(Cluster::of(lab))?.load(&["busybox"])?;
+    let cluster = runtime.block_on(Cluster::of(lab))?.load(match workloads {
+        Workloads::Features => &["busybox"],
+        Workloads::Databases => &["busybox", "csi", "postgres"],
+    })?;
     if sites.home_servers {
         remove_nodes_of_home_servers(&cluster)?;
     }
@@ -108,7 +126,11 @@ fn with_cluster(
     // On a busy machine the load balancer may give a server up, and end the requests to it.
     let deploy = || applications::deploy(&cluster, sites, &laptop, shared.path());
     let mut probes = within(SETTLE_TIMEOUT * 3, "the applications", deploy)?;
-    probes.extend(features::deploy(&Deployed { cluster: &cluster, laptop: &laptop, runtime: &runtime })?);
+    let deployed = Deployed { cluster: &cluster, laptop: &laptop, runtime: &runtime };
+    probes.extend(match workloads {
+        Workloads::Features => features::deploy(&deployed)?,
+        Workloads::Databases => databases::deploy(&deployed)?,
+    });
     for app in applications::WRITERS {
         eventually("the first write", || Ok(shared.path().join(app).metadata()?))?;
     }
@@ -143,7 +165,7 @@ fn describe(cluster: &Cluster, monitor: &Monitor<'_>) -> String {
     format!("faults: {:?}\nrunning: {}\n{objects}", checker.model.faults, pods.join(" "))
 }
 
-/// The bad day lasts an hour, or `LITEK8S_FAULTS_MINUTES`, and so do the others together.
+/// The bad day lasts an hour, or `LITEK8S_FAULTS_MINUTES`, and each of the others a third of that.
 mod long {
     use super::*;
 
@@ -157,8 +179,29 @@ mod long {
 
     #[test]
     fn applications_answer_on_a_bad_day() -> Result<()> {
-        with_cluster("badday", Sites::in_cloud(1), async |episodes, schedule| {
+        with_cluster("badday", Sites::in_cloud(1), Workloads::Features, async |episodes, schedule| {
             bad_day::endure(episodes, schedule, minutes()?).await
+        })
+    }
+
+    #[test]
+    fn applications_answer_with_all_their_rows() -> Result<()> {
+        with_cluster("faultsrows", Sites::in_cloud(1), Workloads::Databases, async |episodes, schedule| {
+            let end = Instant::now() + duration()?;
+            while Instant::now() < end {
+                operations::move_under_faults(episodes, schedule).await?;
+                operations::restore_server(episodes, schedule).await?;
+                episodes.overlapping(&schedule.episode()).await?;
+            }
+            for probe in episodes
+                .monitor
+                .probes
+                .iter()
+                .filter(|it| [databases::LOCAL, databases::FENCED].contains(&it.app))
+            {
+                println!("{:?}", probe.client);
+            }
+            Ok(())
         })
     }
 

@@ -141,7 +141,7 @@ fn writer_template(app: &str, node: &Member, shared: &Path) -> Value {
 }
 
 /// Single pods prefer a node with a neighbour, because only such a node is ever found dead.
-fn preferring(node: &Member, mut template: Value) -> Value {
+pub(super) fn preferring(node: &Member, mut template: Value) -> Value {
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node.to_string()]});
     template["spec"]["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
         json!([{"weight": 100, "preference": {"matchExpressions": [on_node]}}]);

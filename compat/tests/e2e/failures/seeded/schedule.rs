@@ -198,7 +198,7 @@ impl Schedule {
         usize::try_from(self.random.below(bound as u64)).unwrap_or_default()
     }
 
-    fn pick<T: Clone>(&mut self, all: &[T]) -> T {
+    pub(super) fn pick<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())].clone()
     }
 }

@@ -9,12 +9,14 @@ use litek8s_lab::Member;
 use serde_json::Value;
 
 use super::applications::WRITERS;
+use super::databases::FENCED;
 use super::model::{Fault, Model, app_of};
 
 /// Kubernetes destroys nothing for a shorter silence.
 const MAX_SILENCE: Duration = Duration::from_secs(35);
 
-/// Statements about nodes and their pods, which stay true for as long as nothing is destroyed. Stand-ins have none.
+/// Statements about nodes and their pods, which stay true for as long as nothing is destroyed. Stand-ins have none,
+/// and neither has a pod that asks for a fence.
 #[derive(Debug, Default)]
 pub(super) struct Survivors {
     facts: BTreeSet<(Member, String)>,
@@ -32,6 +34,7 @@ impl Survivors {
                 let metadata = &object["metadata"];
                 let name = metadata["name"].as_str().unwrap_or_default();
                 let is_original = object["spec"]["nodeName"] == node_name
+                    && app_of(name) != FENCED
                     && metadata["deletionTimestamp"].is_null()
                     && metadata["annotations"]["litek8s.dev/stand-in-for"].is_null();
                 let Some(since) = ready_since(object) else { continue };
