@@ -109,6 +109,8 @@ impl Cgroups {
                     let _ = kill(*pid, signal);
                 }
             }
+            // On cgroup v1, a frozen process dies only when it is thawed. Other hierarchies lack the file.
+            cgroups.iter().for_each(|cgroup| drop(write(cgroup, "freezer.state", "THAWED")));
             cgroups.iter().try_for_each(|cgroup| match fs::remove_dir(cgroup) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed.with_context(|| format!("remove the cgroup {}", cgroup.display())),
