@@ -99,11 +99,13 @@ RECIPES = {
     "postgres": Recipe(
         command=["start-postgres"],
         packages=["postgresql", r"postgresql-(client-)?\d+", "tzdata"],
+        extra_packages=["sqlite3"],
         programs=[f"usr/lib/postgresql/*/bin/{name}" for name in ("postgres", "initdb", "psql", "pg_isready")]
-        + [f"usr/lib/postgresql/*/lib/{name}.so" for name in ("plpgsql", "dict_snowball")],
+        + [f"usr/lib/postgresql/*/lib/{name}.so" for name in ("plpgsql", "dict_snowball", "amcheck")]
+        + ["usr/bin/sqlite3"],
         data=[
             f"usr/share/postgresql/*/{name}"
-            for name in ("*.*", "timezonesets/*", "tsearch_data/*", "extension/plpgsql*")
+            for name in ("*.*", "timezonesets/*", "tsearch_data/*", "extension/plpgsql*", "extension/amcheck*")
         ]
         + ["usr/share/zoneinfo/UTC", "usr/share/zoneinfo/Etc/UTC"],
         files={"usr/local/bin/start-postgres": POSTGRES_START},

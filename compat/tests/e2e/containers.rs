@@ -11,6 +11,8 @@ mod bad_images;
 mod bad_input;
 #[path = "containers/behind_vips.rs"]
 mod behind_vips;
+#[path = "containers/database_backups.rs"]
+mod database_backups;
 #[path = "containers/databases.rs"]
 mod databases;
 #[path = "containers/devices.rs"]
