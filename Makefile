@@ -36,6 +36,7 @@ test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet,
 .PHONY: test-long
 test-long: ## Those of `test`, then more seeds, more servers and the clusters in the virtual machine
 	@scripts/test.sh
+	@scripts/tools.sh long
 	@scripts/test.sh --profile long
 	@cargo test --quiet --locked --workspace --doc
 	@python3 compat/test_readme.py

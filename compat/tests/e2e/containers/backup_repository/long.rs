@@ -124,8 +124,13 @@ async fn an_sftp_server_is_away_and_then_has_another_key() -> Result<()> {
         &json!({"repository": format!("sftp://root@{address}:2222/{FOLDER}"), "keep": {"last": 1}}),
     )?;
     test.await_failure("Ready", "Unreachable")?;
+    // sshd is not installed, so the user of its privilege separation exists only in its own mounts.
+    test.shell("(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) >/run/disk/passwd")?;
+    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/sshd/usr");
     let _sshd = test.serve(&format!(
-        "/usr/sbin/sshd -De -f /dev/null -h /run/disk/host -oListenAddress={address}:2222 -oPidFile=none -oStrictModes=no \
+        "unshare -m sh -c 'mount --bind passwd /etc/passwd && exec env \"$@\"' sshd \
+         LD_LIBRARY_PATH={tools}/lib/$(uname -m)-linux-gnu \
+         {tools}/sbin/sshd -De -f /dev/null -h /run/disk/host -oListenAddress={address}:2222 -oPidFile=none -oStrictModes=no \
          -oAuthorizedKeysFile=/run/disk/user.pub -oAuthenticationMethods=publickey -oLogLevel=ERROR \
          -oForceCommand=internal-sftp '-oSubsystem=sftp internal-sftp'"
     ))?;
