@@ -9,10 +9,12 @@ shift
 
 # The parts that are programs of their own. Each takes the binary's path. All others are litek8s-bench's.
 declare -A programs=(
+    [backups]=bench/volumes/volume_backups.py
     [bad-days]=bench/outages/bad_days.py
     [cluster]=bench/cluster/cluster.py
     [daily-use]=bench/daily-use/daily_use.py
     [doctor]=bench/cluster/doctor.py
+    [fencing]=bench/outages/fencing.py
     [first-pod]=bench/pods/first_pod.py
     [outages]=bench/outages/outages.py
     [pods]=bench/pods/run.py
