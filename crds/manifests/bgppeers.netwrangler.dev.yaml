@@ -142,6 +142,19 @@ spec:
                 maximum: 4095.0
                 minimum: 0.0
                 type: integer
+              sourceAddresses:
+                description: |-
+                  The addresses that the router knows as its neighbours. Each node connects from the first that it has, which is
+                  also the next hop of its routes. If unset, the kernel chooses.
+                items:
+                  maxLength: 45
+                  minLength: 1
+                  type: string
+                  x-kubernetes-validations:
+                  - message: must be an IPv4 or IPv6 address such as 203.0.113.254, without leading zeros
+                    rule: isIP(self)
+                maxItems: 256
+                type: array
             required:
             - address
             - localASN

@@ -57,6 +57,11 @@ pub struct BgpPeerSpec {
     /// Selects the nodes that connect to the router; all nodes of the advertised VipNetworks if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<Selector>,
+    /// The addresses that the router knows as its neighbours. Each node connects from the first that it has, which is
+    /// also the next hop of its routes. If unset, the kernel chooses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "source_addresses")]
+    pub source_addresses: Vec<String>,
     /// The key of the TCP MD5 password in the Secret `netwrangler-bgp`, in the namespace of the agents' Leases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -119,6 +124,10 @@ fn default_hold_time() -> u16 {
 
 fn default_restart_time() -> u16 {
     120
+}
+
+fn source_addresses(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "array", "maxItems": 256, "items": schema::ip(generator) })
 }
 
 /// Neither 0 (RFC 7607), nor the last (RFC 7300), nor AS_TRANS (RFC 6793).
