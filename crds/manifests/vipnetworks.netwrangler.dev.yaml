@@ -38,6 +38,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.conditions[?(@.type=="Degraded")].reason
+      name: Degraded
+      type: string
     - jsonPath: .spec.bgp.advertiseFrom
       name: BGP
       priority: 1

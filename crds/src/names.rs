@@ -123,6 +123,12 @@ pub const REASON_RELEASED: &str = "Released";
 /// Reason of `Programmed: False`: the kernel of the node refuses the VIP.
 pub const REASON_KERNEL_REFUSED: &str = "KernelRefused";
 
+/// Reason of an agent's finding, and of the conditions that it makes false: a pod's packet has left the node without
+/// passing nftables.
+pub const REASON_NETFILTER_BYPASSED: &str = "NetfilterBypassed";
+/// The same, where the probe for that has no result.
+pub const REASON_NETFILTER_UNCONFIRMED: &str = "NetfilterUnconfirmed";
+
 /// Reason of `Ready: False`, by the controller: the node of a VIP, or of every pod of a gateway, is dead.
 pub const REASON_NODE_DEAD: &str = "NodeDead";
 /// Reason of `Ready: Unknown`, by the controller: the node's whole site is silent, and may still be served.

@@ -249,5 +249,9 @@ fn only_a_gateway_with_clients_can_be_a_default_route() {
     assert_eq!(said(&valid), "");
     assert!(said(&set(&valid, "/spec/destinationCIDR", "::/0".into())).contains("nameServers need"));
     assert!(said(&set(&valid, "/spec/routeTable", (1 << 24).into())).contains("must be below"));
+    let except = |network: &str| said(&set(&valid, "/spec/clients/except", json!([network])));
+    assert_eq!(except("192.168.1.20/32"), "");
+    assert!(except("192.168.1.20/24").contains("did you mean 192.168.1.0/24"));
+    assert!(except("0.0.0.0/0").contains("except needs") && except("fd00::/8").contains("except needs"));
     serde_json::from_value::<VipGateway>(valid).unwrap();
 }

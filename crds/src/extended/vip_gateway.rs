@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use ipnet::IpNet;
 use kube::CustomResource;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -41,10 +42,19 @@ use crate::{gateway_on_node, names, schema};
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(
+        name = "Reason",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].reason"
+    ),
+    printcolumn(
+        name = "Degraded",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Degraded\")].reason"
+    ),
+    printcolumn(
         name = "Enforced",
         type_ = "string",
-        json_path = ".status.conditions[?(@.type==\"Enforced\")].reason",
-        priority = 1
+        json_path = ".status.conditions[?(@.type==\"Enforced\")].reason"
     )
 )]
 #[serde(rename_all = "camelCase")]
@@ -80,6 +90,11 @@ pub struct GatewayClients {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "name_servers")]
     pub name_servers: Vec<String>,
+    /// For a default route: networks of its family that the clients reach as other pods do, such as `192.168.1.20/32`
+    /// for a NAS. DNS queries to them still use the gateway.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "schema::cidrs")]
+    pub except: Vec<String>,
 }
 
 impl Deref for VipGatewaySpec {
@@ -94,6 +109,11 @@ impl VipGatewaySpec {
     /// Whether the destination is all addresses of a family.
     pub fn is_default_route(&self) -> bool {
         self.destination_cidr.ends_with("/0")
+    }
+
+    /// The networks in `clients.except`.
+    pub fn exceptions(&self) -> impl Iterator<Item = IpNet> {
+        self.clients.iter().flat_map(|clients| &clients.except).filter_map(|text| text.parse().ok())
     }
 
     /// Whether pods of this namespace may forward for the gateway.
@@ -185,6 +205,12 @@ fn client_rules(schema: &mut Schema) {
             "rule": "!has(self.clients) || !has(self.clients.nameServers) || self.clients.nameServers.all(s, \
                      self.destinationCIDR == (s.contains(':') ? '::/0' : '0.0.0.0/0'))",
             "message": "clients.nameServers need the destinationCIDR 0.0.0.0/0 for IPv4 servers, or ::/0 for IPv6 servers",
+        },
+        {
+            "rule": "!has(self.clients) || !has(self.clients.except) || self.clients.except.all(s, \
+                     !s.endsWith('/0') && self.destinationCIDR == (s.contains(':') ? '::/0' : '0.0.0.0/0'))",
+            "message": "clients.except needs the destinationCIDR 0.0.0.0/0 for IPv4 networks, or ::/0 for IPv6 networks, \
+                        and cannot be all of it",
         },
     ]);
     schema.insert("x-kubernetes-validations".to_owned(), rules);

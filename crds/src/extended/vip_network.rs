@@ -36,6 +36,11 @@ use crate::vip_network::{self, VipNetworkStatus};
     printcolumn(name = "Used", type_ = "integer", json_path = ".status.usedAddresses"),
     printcolumn(name = "Free", type_ = "integer", json_path = ".status.freeAddresses"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(
+        name = "Degraded",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Degraded\")].reason"
+    ),
     printcolumn(name = "BGP", type_ = "string", json_path = ".spec.bgp.advertiseFrom", priority = 1),
     printcolumn(
         name = "Reason",

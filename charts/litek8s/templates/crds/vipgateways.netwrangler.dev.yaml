@@ -41,9 +41,14 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Degraded")].reason
+      name: Degraded
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Enforced")].reason
       name: Enforced
-      priority: 1
       type: string
     name: v1
     schema:
@@ -63,6 +68,22 @@ spec:
                   nothing outside the cluster another way, in either family.
                 nullable: true
                 properties:
+                  except:
+                    description: |-
+                      For a default route: networks of its family that the clients reach as other pods do, such as `192.168.1.20/32`
+                      for a NAS. DNS queries to them still use the gateway.
+                    items:
+                      maxLength: 49
+                      minLength: 1
+                      type: string
+                      x-kubernetes-validations:
+                      - message: must be a network such as 203.0.113.0/24, without leading zeros
+                        rule: isCIDR(self) && !self.matches('(^|[.])0[0-9]+[./]|/0[0-9]')
+                      - message: has bits set after the prefix length
+                        messageExpression: "'has bits set after the prefix length; did you mean %s?'.format([string(cidr(self).masked())])"
+                        rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
+                    maxItems: 64
+                    type: array
                   nameServers:
                     description: |-
                       For a default route: the DNS servers that are asked for names outside the cluster, through the gateway. Without
@@ -196,6 +217,10 @@ spec:
                 clients.nameServers need the destinationCIDR 0.0.0.0/0 for IPv4 servers, or
                 ::/0 for IPv6 servers
               rule: "!has(self.clients) || !has(self.clients.nameServers) || self.clients.nameServers.all(s, self.destinationCIDR == (s.contains(':') ? '::/0' : '0.0.0.0/0'))"
+            - message: >-
+                clients.except needs the destinationCIDR 0.0.0.0/0 for IPv4 networks, or ::/0
+                for IPv6 networks, and cannot be all of it
+              rule: "!has(self.clients) || !has(self.clients.except) || self.clients.except.all(s, !s.endsWith('/0') && self.destinationCIDR == (s.contains(':') ? '::/0' : '0.0.0.0/0'))"
           status:
             description: The observed state of a VipGateway.
             nullable: true
