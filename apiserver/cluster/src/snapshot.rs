@@ -1,6 +1,7 @@
 //! The commands `litek8s server snapshot save`, `verify` and `restore`: they write the whole cluster to a file, check
 //! such a file, and make a new cluster of one server from it.
 
+mod attachments;
 pub mod lost;
 
 use std::io::Write;
@@ -192,6 +193,7 @@ async fn unpack(restore: Restore, replace: bool, lost: Lost) -> anyhow::Result<(
     let mut freed = Ok(());
     let amend = |view: &litek8s_store::View| {
         let mut commands = forget(view);
+        commands.extend(attachments::reset(view));
         freed = lost.commands(view).map(|more| commands.extend(more));
         commands
     };

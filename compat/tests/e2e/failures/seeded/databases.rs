@@ -64,7 +64,7 @@ impl FeatureClient for Writer {
 
 pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     let Deployed { cluster, laptop, .. } = *deployed;
-    Driver::install(cluster, &CLOUD)?;
+    Driver::install(cluster, &CLOUD)?.expect_forced_detach(FENCED)?;
     let start = |(app, kind, class, vip): (&'static str, &str, &str, &str)| -> Result<Probe> {
         let claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": app},
@@ -86,7 +86,11 @@ fn template(app: &str) -> Value {
     let mut template = json!({
         "metadata": {"labels": {"app": app}},
         "spec": {
-            "securityContext": {"fsGroup": 999, "fsGroupChangePolicy": "OnRootMismatch"},
+            // A CSI volume without an `fsType` ignores `fsGroup`.
+            "initContainers": [{
+                "name": "owner", "image": "localhost/postgres:debian", "command": ["chown", "999", "/data"],
+                "securityContext": {"runAsUser": 0}, "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+            }],
             "containers": [{
                 "name": "main", "image": "localhost/postgres:debian", "command": ["sh", "-c", START],
                 "readinessProbe": {"tcpSocket": {"port": 5432}, "periodSeconds": 1},

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, within};
 use litek8s_lab::Member;
 
@@ -15,7 +15,7 @@ use crate::containers::local_path::volume;
 use crate::containers::newest_copy::{advice, follow, snapshot};
 use crate::failures::{CLOUD, NODE_1, NODE_2};
 
-/// The move begins with the faults. Wherever they leave it, its command is killed, and run again.
+/// The faults begin during the move. Wherever they leave it, its command is killed, and run again.
 pub(super) async fn move_under_faults(
     episodes: &mut Episodes<'_, '_>,
     schedule: &mut Schedule,
@@ -29,7 +29,13 @@ pub(super) async fn move_under_faults(
         .stdin(Stdio::null());
     let mut steps = schedule.episode();
     let settle = steps.pop().context("an episode without steps")?;
+    let annotations = || cluster.kubectl.ok(&["get", "pv", "-o", "jsonpath={..annotations}"]);
+    let before = annotations()?;
     let first_attempt = Background::start(command)?;
+    within(SETTLE_TIMEOUT, "the start of the move", || {
+        ensure!(annotations()? != before, "no volume has changed");
+        Ok(())
+    })?;
     for step in &steps {
         // Between two faults the database may still wait for the move.
         if *step != Step::Settle || !episodes.monitor.checker().model.faults.is_empty() {
