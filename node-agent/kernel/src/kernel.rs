@@ -13,7 +13,7 @@ use crate::announce::Announcer;
 use crate::links::{list_links, promote_secondaries};
 use crate::master::{Master, master_of};
 use crate::monitor::Monitor;
-use crate::routing::{address_message, route_message, rule_message};
+use crate::routing::{address_message, on_link, route_message, rule_message};
 use crate::rtnl::Rtnl;
 use crate::wire::NetfilterSocket;
 use crate::wireguard::Wireguard;
@@ -277,7 +277,16 @@ impl Kernel {
                 let message = route_message(key, route, indexes).ok_or_else(|| gone(route))?;
                 let exclusive = matches!(op, Op::AddRoute(..));
                 let flags = NLM_F_CREATE | if exclusive { NLM_F_EXCL } else { NLM_F_REPLACE };
-                self.rtnl.change(RouteNetlinkMessage::NewRoute(message), flags, what).await
+                let add = |message| self.rtnl.change(RouteNetlinkMessage::NewRoute(message), flags, what);
+                match add(message.clone()).await {
+                    // No route leads to the next hops of an overlay, such as flannel's or Calico's.
+                    Err(error)
+                        if matches!(error.raw_os_error(), Some(libc::ENETUNREACH | libc::EHOSTUNREACH)) =>
+                    {
+                        add(on_link(message)).await
+                    }
+                    added => added,
+                }
             }
             Op::DeleteRoute(key, route) => {
                 let Some(message) = route_message(key, route, indexes) else { return Ok(()) };

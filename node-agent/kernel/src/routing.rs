@@ -19,8 +19,8 @@ use rtnetlink::packet_route::address::{
     AddressAttribute, AddressFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
 };
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteNextHop, RouteProtocol, RouteScope,
-    RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopFlags,
+    RouteProtocol, RouteScope, RouteType,
 };
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
@@ -279,6 +279,20 @@ pub(crate) fn route_message(
         Route::Link { .. } | Route::Via { .. } | Route::Multipath { .. } => {}
     }
     Some(message)
+}
+
+/// Declares the route's routers to be on their links (`onlink`), so that the kernel needs no route to them.
+pub(crate) fn on_link(mut message: RouteMessage) -> RouteMessage {
+    for attribute in &mut message.attributes {
+        match attribute {
+            RouteAttribute::Gateway(_) => message.header.flags |= RouteFlags::Onlink,
+            RouteAttribute::MultiPath(hops) => {
+                hops.iter_mut().for_each(|hop| hop.flags |= RouteNextHopFlags::Onlink)
+            }
+            _ => {}
+        }
+    }
+    message
 }
 
 /// A routing policy rule that matters for a plan.

@@ -414,3 +414,21 @@ async fn the_way_to_a_pod_of_ipv6_is_the_kernels_own_without_defaults() {
     assert_eq!(text("fd42:0:0:3::5"), "only the default route leads to it");
     assert_eq!(text("fd42::1"), "its address is this node's own: a gateway's pod needs a network of its own");
 }
+
+#[tokio::test]
+async fn pods_behind_onlink_routes_are_next_hops() {
+    for (numbers, routers) in [(FOUR, ["10.42.8.0", "10.42.9.0"]), (SIX, ["fd42:0:0:8::", "fd42:0:0:9::"])] {
+        let place = Place::of(numbers).await;
+        place.node.sh("ip link add overlay up type vxlan id 1 dstport 8472");
+        for (number, router) in [8, 9].into_iter().zip(routers) {
+            place
+                .node
+                .sh(&format!("ip route add {} via {router} dev overlay onlink", place.numbers.pod(number)));
+        }
+        for pods in [&[8][..], &[8, 9], &[9], &[]] {
+            place.settle(pods, true).await;
+            let routes = place.routes();
+            assert_eq!(routes.matches("dev overlay").count(), pods.len(), "{routes}");
+        }
+    }
+}
