@@ -23,6 +23,7 @@ mod detect;
 mod handover;
 mod session;
 
+mod coexistence;
 mod egress;
 mod filters;
 mod gateways;
@@ -152,6 +153,7 @@ impl Vips {
         inputs.extend(tasks);
         let owner = Owner {
             handover,
+            coexistence: coexistence::Coexistence::open()?,
             bgp: bgp::Bgp::new(peers, &context.metrics),
             kernel,
             index,
@@ -255,6 +257,7 @@ impl Component for Vips {
         cleanup::remove(kernel, &options.state_dir).await?;
         filters::remove()?;
         handover::remove().await?;
+        coexistence::remove().await?;
         Ok(egress::forget(&options.state_dir)?)
     }
 }

@@ -9,6 +9,8 @@
 
 #[path = "agent/api.rs"]
 mod api;
+#[path = "agent/coexistence.rs"]
+mod coexistence;
 #[path = "agent/join.rs"]
 mod join;
 #[path = "agent/node.rs"]

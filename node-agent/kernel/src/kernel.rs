@@ -13,6 +13,7 @@ use crate::announce::Announcer;
 use crate::links::{list_links, promote_secondaries};
 use crate::master::{Master, master_of};
 use crate::monitor::Monitor;
+use crate::policy_routing::src_valid_mark;
 use crate::routing::{address_message, on_link, route_message, rule_message};
 use crate::rtnl::Rtnl;
 use crate::wire::NetfilterSocket;
@@ -142,6 +143,19 @@ impl Kernel {
     /// When the addresses cannot be read completely.
     pub async fn demotions(&self) -> Result<Vec<Op>, KernelError> {
         Ok(host_addresses::demotions(&host_addresses::list(&self.rtnl).await?))
+    }
+
+    /// Turns on `src_valid_mark` for the `wanted` links, and off for the others where we had turned it on. Records the
+    /// former in `observed`.
+    ///
+    /// # Errors
+    /// The first change that the kernel refuses.
+    pub async fn sync_src_valid_mark(
+        &self,
+        wanted: &BTreeSet<String>,
+        observed: &mut Observed,
+    ) -> Result<(), KernelError> {
+        src_valid_mark::sync(&self.rtnl, wanted, &mut observed.interfaces).await
     }
 
     /// Subscribes to kernel notifications about changes.

@@ -65,14 +65,15 @@ pub use monitor::{Monitor, Notice};
 pub use netns::Netns;
 pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
-    BaseChain, CLAMP_MSS_CHAIN, CachedTable, Counters, FrameForwarder, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN,
-    PodPort, PodTables, PortGuard, TableWatch, TableWriter, base_chains, map_host_ports, masquerade_pods,
+    ArpFilter, BaseChain, CLAMP_MSS_CHAIN, CachedTable, Counters, FrameForwarder, LOG_CHAIN_PREFIX,
+    ONLY_SYN_CHAIN, PodPort, PodTables, PortGuard, TableWatch, TableWriter, base_chains, map_host_ports,
+    masquerade_pods,
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;
 pub use policy_routing::{PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, Vxlan};
 pub use probe::{MissingFeature, probe};
 pub use prober::{Asker, Claim, Prober};
-pub use routing::DRAIN_PROTOCOL;
+pub use routing::{COEXISTENCE_PROTOCOL, DRAIN_PROTOCOL};
 pub use tun::Tun;
 pub use wireguard::{PrivateKey, WireguardDevice};

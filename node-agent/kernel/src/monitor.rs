@@ -12,19 +12,19 @@ use tokio::task::JoinSet;
 
 use crate::links::POD_LINK;
 use crate::nft::{NFTABLES_GROUP, concerns};
-use crate::routing::API_VIP_METRIC;
+use crate::routing::{API_VIP_METRIC, COEXISTENCE_PROTOCOL};
 use crate::wire::{Attributes, Received, messages};
 use crate::{KernelError, Netns};
 use litek8s_plan::PROTOCOL;
 use litek8s_plan::nft::TABLE;
 
-/// `RTNLGRP_LINK`, and `_IFADDR`, `_ROUTE` and `_RULE` of both families as bits.
-const ROUTE_GROUPS: u32 = 1 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 18;
+/// `RTNLGRP_LINK`, `_IPV4_NETCONF`, and `_IFADDR`, `_ROUTE` and `_RULE` of both families as bits.
+const ROUTE_GROUPS: u32 = 1 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 18 | 1 << 23;
 
 /// The kind of kernel state that changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Notice {
-    /// A link was added, deleted or changed its state.
+    /// A link was added, deleted or changed its state or its `rp_filter`.
     Link,
     /// An address.
     Address,
@@ -125,9 +125,12 @@ fn route_notice(message: &Received<'_>) -> Option<Notice> {
         20 | 21 if is_of_api_vip(bytes) => None,
         20 | 21 => Some(Notice::Address),
         // Byte 5 of `struct rtmsg` is `rtm_protocol`.
-        24 | 25 if bytes.get(16 + 5) == Some(&PROTOCOL) => Some(Notice::Route),
+        24 | 25 if matches!(bytes.get(16 + 5), Some(&(PROTOCOL | COEXISTENCE_PROTOCOL))) => {
+            Some(Notice::Route)
+        }
         24 | 25 => Some(Notice::ForeignRoute),
         32 | 33 => Some(Notice::Rule),
+        80 if is_rp_filter_change(bytes) => Some(Notice::Link),
         _ => None,
     }
 }
@@ -162,6 +165,12 @@ fn pod_link_filter() -> [SockFilter; 14] {
 /// `IFLA_EVENT` (44) is `IFLA_EVENT_FEATURES` (2).
 fn is_feature_change(bytes: &[u8]) -> bool {
     bytes.get(32..).and_then(|attributes| Attributes(attributes).get(44)) == Some(&2_u32.to_ne_bytes())
+}
+
+/// Whether an `RTM_NEWNETCONF` has `NETCONFA_RP_FILTER` (3) alone. That of a new link has `_FORWARDING` (2) too.
+fn is_rp_filter_change(bytes: &[u8]) -> bool {
+    let has = |kind| bytes.get(20..).and_then(|attributes| Attributes(attributes).get(kind)).is_some();
+    has(3) && !has(2)
 }
 
 /// Whether an address message is about the API's VIP, which is renewed several times a second. `IFA_RT_PRIORITY` (9) is

@@ -13,6 +13,7 @@ mod encode;
 mod read;
 mod transaction;
 
+mod arp_filter;
 mod cached;
 mod forwarder;
 mod inspect;
@@ -21,6 +22,7 @@ mod ports;
 mod watch;
 mod writer;
 
+pub use arp_filter::ArpFilter;
 pub use cached::CachedTable;
 pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN};
 pub use forwarder::FrameForwarder;

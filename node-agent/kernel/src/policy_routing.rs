@@ -7,6 +7,7 @@
 mod dummy;
 mod messages;
 mod model;
+pub(crate) mod src_valid_mark;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -158,7 +159,7 @@ impl PolicyRouting {
             self.rtnl.change(Message::NewLink(messages::link(name, vxlan)), CREATE, what).await?;
         }
         let link = link_named(&self.rtnl, name).await?;
-        if link.up && link.mtu == vxlan.mtu {
+        if link.up && link.mtu == vxlan.mtu && !self.is_filter_strict(link.index).await? {
             return Ok(());
         }
         switch_on(&self.rtnl, name, "forwarding", |conf| {
@@ -168,6 +169,13 @@ impl PolicyRouting {
         let up = LinkUnspec::new_with_index(link.index).mtu(vxlan.mtu).up().build();
         let what = || format!("link set {name} up, with UDP port {}", vxlan.port);
         self.rtnl.change(Message::SetLink(up), 0, what).await
+    }
+
+    /// udev applies `net.ipv4.conf.*.rp_filter` of `sysctl.d` to every new link, ours too.
+    async fn is_filter_strict(&self, index: u32) -> Result<bool, KernelError> {
+        let request = Message::GetLink(LinkUnspec::new_with_index(index).build());
+        let answer = self.rtnl.ask(request, || format!("link show {}", self.link)).await?;
+        Ok(matches!(answer, Message::NewLink(link) if messages::rp_filter(&link) == Some(1)))
     }
 
     async fn sync_addresses(&self, vxlan: Option<&Vxlan>, names: &Names) -> Result<(), KernelError> {

@@ -32,6 +32,8 @@ pub(crate) const OURS: RouteProtocol = RouteProtocol::Other(PROTOCOL);
 /// The protocol number of the rules and routes for the connections of VIPs that have left. They share the VIPs' mark
 /// bits, and are no conflict.
 pub const DRAIN_PROTOCOL: u8 = 115;
+/// The protocol number of the rules and routes that adapt VIPs to reverse path filters and stateful routers.
+pub const COEXISTENCE_PROTOCOL: u8 = 116;
 /// The label of the dummy address, which is neither a VIP nor an address of the node.
 pub(crate) const DUMMY_LABEL: &str = "litek8s-drain";
 

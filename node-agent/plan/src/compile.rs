@@ -20,7 +20,7 @@ pub use problem::{Problem, mac_text};
 
 use crate::{
     Address, AddressKey, Desired, FALLBACK_METRIC, Facts, Family, Filters, LABEL_PREFIX, LIFETIME,
-    MarkNetworks, Route, RouteKey, Rule, Vip, VipNetworks, normalise,
+    MarkNetworks, Observed, Route, RouteKey, Rule, Vip, VipNetworks, normalise,
 };
 
 /// The priority of the kernel's rule for the main table. Rules with a higher number are never reached.
@@ -46,6 +46,15 @@ impl Plan {
     /// Whether a VIP is part of the desired state.
     pub fn accepts(&self, vip: &str) -> bool {
         !self.problems.get(vip).is_some_and(|problems| problems.iter().any(Problem::refuses))
+    }
+
+    /// Gives the rules of VIPs the priorities of [`Observed::before_tailscale`].
+    pub fn precede_tailscale(&mut self, observed: &Observed) {
+        let moved = |rule: &Rule| match rule.mark {
+            0 => *rule,
+            _ => Rule { priority: observed.before_tailscale(rule.priority), ..*rule },
+        };
+        self.desired.rules = self.desired.rules.iter().map(moved).collect();
     }
 
     /// Lets the replies of a VIP that has just left pass if they have one of `marks`: the caller routes those.
@@ -96,7 +105,7 @@ pub fn compile_with(facts: &Facts, filters: &Filters) -> Plan {
     plan
 }
 
-/// The network that a VIP reaches without its gateway.
+/// The network on a VIP's link, whose hosts are always among its clients.
 fn connected(facts: &Facts, vip: &Vip) -> IpNet {
     match (vip.gateway, facts.interfaces.get(&vip.interface)) {
         (Some(gateway), Some(interface)) if vip.is_routed() => interface.network_of(gateway),
@@ -143,15 +152,15 @@ fn place(desired: &mut Desired, facts: &Facts, vip: &Vip, networks: &VipNetworks
     }
     let source = vip.address();
     let key = |destination| RouteKey { table: vip.table, destination, metric: family.route_metric() };
-    desired
-        .routes
-        .insert(key(connected(facts, vip)), Route::Link { interface: vip.interface.clone(), source });
     if let Some(gateway) = vip.gateway {
-        for &destination in &networks.routes {
+        for destination in networks.routes.iter().copied().chain([connected(facts, vip)]) {
             let route = Route::Via { gateway, interface: vip.interface.clone(), source };
             desired.routes.insert(key(destination), route);
         }
     }
+    desired
+        .routes
+        .insert(key(vip.on_link(interface)), Route::Link { interface: vip.interface.clone(), source });
 }
 
 /// The address label, at most 14 characters long: the kernel allows 15.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{AllowedIp, Family, Gateway, NextHop, Observed, PeerKey, Tunnel};
+use crate::{AllowedIp, Family, Gateway, NextHop, Observed, PeerKey, Tunnel, merged};
 
 /// The dummy interface that kube-proxy in IPVS mode gives the addresses of all Services, VIPs included. It belongs to
 /// no network and answers no neighbour.
@@ -69,6 +69,13 @@ pub struct Facts {
 }
 
 impl Facts {
+    /// The networks of pods and Services, and the nodes, without overlaps.
+    pub fn cluster(&self) -> Vec<IpNet> {
+        merged(
+            self.cluster_networks.iter().copied().chain(self.node_addresses.iter().copied().map(IpNet::from)),
+        )
+    }
+
     /// Takes over the parts of the kernel's state that a plan depends on. The next hops of pods are resolved
     /// separately.
     pub fn see(&mut self, observed: &Observed) {
@@ -121,6 +128,25 @@ impl Vip {
     /// The family of the address.
     pub fn family(&self) -> Family {
         Family::of(self.address())
+    }
+
+    /// What its packets reach on `interface` without the gateway. Neighbours send to a routed VIP by their router, and
+    /// one with a stateful firewall has to see the replies too.
+    pub fn on_link(&self, interface: &Interface) -> IpNet {
+        match self.gateway.filter(|_| self.is_routed()) {
+            Some(router) if interface.foreign.iter().any(|own| own.addr() == router) => {
+                interface.network_of(router)
+            }
+            Some(router) => router.into(),
+            None => self.virtual_cidr.trunc(),
+        }
+    }
+
+    /// Whether it has clients that a strict reverse path filter on `interface` may find only in the VIP's table.
+    pub fn needs_src_valid_mark(&self, interface: &Interface) -> bool {
+        interface.rp_filter == 1
+            && self.family() == Family::V4
+            && self.source_cidrs.iter().any(|source| !self.virtual_cidr.contains(source))
     }
 
     /// The pods that leave with this VIP as their source.

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Address, AddressKey, AllowedIp, Family, Interface, PeerKey, Route, RouteKey, Rule, Tunnel, nft};
 
+/// The mark and mask of the rules by which Tailscale's own packets skip its route table.
+const TAILSCALE_BYPASS: (u32, u32) = (0x8_0000, 0xff_0000);
+
 /// A rule of another program that matches on the packet mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ForeignRule {
@@ -45,6 +48,13 @@ impl Observed {
     /// Rules of other programs that compare bits of `mask`. They could match our marked packets, and our rules theirs.
     pub fn mark_conflicts(&self, mask: u32) -> Vec<ForeignRule> {
         self.foreign_rules.iter().filter(|rule| rule.mask & mask != 0).copied().collect()
+    }
+
+    /// `priority`, or the last one before Tailscale's rules if that is lower. Those lead all packets to a table that has
+    /// the routes of exit nodes and subnet routers, often also one to the node's own LAN.
+    pub fn before_tailscale(&self, priority: u32) -> u32 {
+        let theirs = self.foreign_rules.iter().filter(|rule| (rule.mark, rule.mask) == TAILSCALE_BYPASS);
+        theirs.map(|rule| rule.priority.max(2) - 1).fold(priority, u32::min)
     }
 
     /// The WireGuard interfaces, with the allowed IPs in `ours` added to their peers.

@@ -114,7 +114,8 @@ async fn compare(options: DiffOptions) -> anyhow::Result<Report> {
     facts.vips.retain(|vip| !conflicts.contains_key(&vip.name));
     find_pods(&kernel, &mut facts, &observed).await?;
     let filters = index.filters();
-    let plan = compile_with(&facts, &filters);
+    let mut plan = compile_with(&facts, &filters);
+    plan.precede_tailscale(&observed);
     let mut problems = Vec::new();
     problems.extend(unusable.iter().map(|(vip, (reason, message))| Problem::new(vip, reason, message)));
     problems.extend(conflicts.iter().map(|(vip, message)| Problem::new(vip, "AddressConflict", message)));

@@ -7,7 +7,7 @@ use ipnet::Ipv4Net;
 use litek8s_crds::attachment::{self, AttachmentReports};
 use litek8s_crds::{Finding, VipNetworkSpec, names};
 use litek8s_kernel::Master;
-use litek8s_plan::{ForeignRule, IPVS_INTERFACE, Interface};
+use litek8s_plan::{ForeignRule, IPVS_INTERFACE, Interface, Problem};
 
 /// The annotations on the agent's Lease, by name.
 pub(crate) type Says = BTreeMap<&'static str, String>;
@@ -34,6 +34,8 @@ pub(crate) struct Node<'a> {
     pub(crate) attachments: &'a AttachmentReports,
     /// The advertised VipNetworks that have no BGP session.
     pub(crate) without_bgp: &'a BTreeMap<&'a str, &'a Finding>,
+    /// What the kernel has refused of the adaptations to the node's other programs.
+    pub(crate) refused: Option<&'a str>,
     /// Rules of other programs that match on bits of our mark.
     pub(crate) rules: &'a [ForeignRule],
     /// Whether another program keeps reverting the agent's changes.
@@ -78,17 +80,20 @@ fn unserved(node: &Node<'_>, network: &str, name: &str) -> Option<Finding> {
     // A strict filter passes the clients to which the node's own routes lead over this interface. With an address there
     // it may have such routes, in any table, and is only warned about.
     let addressed = interface.foreign.iter().any(|address| address.addr().is_ipv4());
-    if interface.rp_filter == 1 && !addressed && node.routed.contains(network) {
-        let message = format!(
-            "rp_filter is 1 on {name}, where the node has no address: clients beyond the router are dropped; \
-             set it to 2 or 0"
-        );
-        return Some(finding("RpFilterStrict", message));
+    if let Some(why) = strict_filter(node, network, name).filter(|_| !addressed) {
+        return Some(why);
     }
     (interface.arp_ignore >= ANSWER_NOBODY).then(|| {
         let message = format!("arp_ignore is {} on {name}: ARP is never answered", interface.arp_ignore);
         finding("ArpIgnored", message)
     })
+}
+
+/// A strict reverse path filter that does not look into the VIPs' tables, although the agent tries to make it.
+fn strict_filter(node: &Node<'_>, network: &str, name: &str) -> Option<Finding> {
+    let (interface, problem) = (node.interfaces.get(name)?, Problem::RpFilterStrict(name.to_owned()));
+    (interface.rp_filter == 1 && !interface.src_valid_mark && node.routed.contains(network))
+        .then(|| finding(problem.reason(), problem.to_string()))
 }
 
 /// The reason why no packet of any family reaches an address on the interface `name`, if there is one.
@@ -120,37 +125,24 @@ fn findings(node: &Node<'_>) -> Vec<Finding> {
     }
     let used: BTreeSet<&str> = node.networks.values().copied().collect();
     for (name, interface) in node.interfaces.iter().filter(|(name, _)| used.contains(name.as_str())) {
-        if interface.rp_filter == 1 {
-            found.push(finding(
-                "RpFilterStrict",
-                format!(
-                    "rp_filter is 1 on {name}: clients beyond the VIP's network are dropped; set it to 2 or 0"
-                ),
-            ));
-        }
-        if interface.arp_ignore == 0 && node.interfaces.contains_key(IPVS_INTERFACE) {
+        if node.refused.is_some() && interface.arp_ignore == 0 && node.interfaces.contains_key(IPVS_INTERFACE)
+        {
             found.push(finding(
                 "IpvsAnswersArp",
                 format!(
-                    "kube-proxy runs in IPVS mode and arp_ignore is 0 on {name}: every node answers ARP for \
+                    "kube-proxy runs in IPVS mode and arp_ignore is 0 on {name}: the node may answer ARP for \
                      every VIP; set ipvs.strictARP in kube-proxy's configuration"
                 ),
             ));
         }
     }
-    let marked = |interface: &Interface| interface.src_valid_mark && interface.rp_filter > 0;
-    let marked: Vec<&str> =
-        node.interfaces.iter().filter(|(_, found)| marked(found)).map(|(name, _)| name.as_str()).collect();
-    if let (false, Some(first)) = (used.is_empty(), marked.first()) {
-        let more = if marked.len() > 1 { format!(" and {} more", marked.len() - 1) } else { String::new() };
-        found.push(finding(
-            "SrcValidMark",
-            format!(
-                "src_valid_mark is 1 and rp_filter is not 0 on {first}{more}: what pods send with a VIP's mark is dropped \
-                 there; set net.ipv4.conf.all.src_valid_mark to 0 (wg-quick sets it to 1), or rp_filter to 0"
-            ),
-        ));
-    }
+    found.extend(node.networks.iter().filter_map(|(network, name)| strict_filter(node, network, name)));
+    found.extend(node.refused.map(|error| {
+        finding(
+            "CoexistenceFailed",
+            format!("VIPs may lose packets beside rp_filter, Tailscale or IPVS: {error}"),
+        )
+    }));
     for rule in node.rules {
         found.push(finding(
             "MarkConflict",
@@ -200,6 +192,7 @@ mod tests {
             masters: &BTreeMap::new(),
             attachments: &BTreeMap::new(),
             without_bgp: &BTreeMap::new(),
+            refused: undone.then_some("not supported"),
             rules,
             undone,
         });
@@ -241,16 +234,16 @@ mod tests {
         let rules = [ForeignRule { family: Family::V4, priority: 90, mark: 0x1, mask: 0xf, table: 100 }];
         let (networks, findings) = said(&interfaces, &rules, true);
         assert_eq!(networks, "{}");
-        for reason in ["RpFilterStrict", "MarkConflict", "Undone"] {
+        for reason in ["RpFilterStrict", "MarkConflict", "Undone", "CoexistenceFailed"] {
             assert!(findings.contains(reason), "{findings}");
         }
-        assert!(!findings.contains("Ipvs") && !findings.contains("SrcValidMark"));
+        assert!(!findings.contains("Ipvs"));
         interfaces.get_mut("eth1").unwrap().src_valid_mark = true;
-        assert!(said(&interfaces, &[], false).1.contains("on eth1: what pods send"));
         interfaces.insert(IPVS_INTERFACE.to_owned(), Interface::default());
-        assert!(said(&interfaces, &[], false).1.contains("IpvsAnswersArp"));
+        assert_eq!(said(&interfaces, &[], false).1, "[]");
+        assert!(said(&interfaces, &[], true).1.contains("IpvsAnswersArp"));
         interfaces.get_mut("eth1").unwrap().arp_ignore = 1;
-        assert!(!said(&interfaces, &[], false).1.contains("IpvsAnswersArp"));
+        assert!(!said(&interfaces, &[], true).1.contains("IpvsAnswersArp"));
     }
 
     #[test]
@@ -275,6 +268,7 @@ mod tests {
                 masters: &BTreeMap::new(),
                 attachments: &BTreeMap::new(),
                 without_bgp: &BTreeMap::new(),
+                refused: None,
                 rules: &[],
                 undone: false,
             });

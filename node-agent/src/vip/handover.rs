@@ -191,6 +191,12 @@ impl Handover {
         &self.drains
     }
 
+    /// The VIPs that drain, each with the mark of its replies.
+    pub(crate) fn marks(&self, facts: &Facts, observed: &Observed) -> Vec<(&Vip, u32)> {
+        let marks = self.ruleset(facts, observed).marks.into_iter();
+        marks.filter_map(|(vip, mark)| Some((&self.drains.get(&vip)?.vip, mark))).collect()
+    }
+
     /// When [`Self::finish`] has something to end. The regular passes are frequent enough for a drain's own timeout.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.drains.values().filter_map(|drain| drain.unplaced_deadline).chain(self.grace.deadline()).min()
@@ -200,7 +206,12 @@ impl Handover {
         let taken = observed.rules.iter().map(|rule| rule.mark).chain(facts.vips.iter().map(|vip| vip.mark));
         let draining: Vec<&Vip> = self.drains.values().map(|drain| &drain.vip).collect();
         let in_grace: Vec<&Vip> = self.grace.vips().filter_map(|vip| self.present.get(vip)).collect();
-        ruleset::compile(facts, &taken.collect(), &draining, &in_grace)
+        let mut ruleset = ruleset::compile(facts, &taken.collect(), &draining, &in_grace);
+        for mut rule in std::mem::take(&mut ruleset.routing.rules) {
+            rule.priority = observed.before_tailscale(rule.priority);
+            ruleset.routing.rules.insert(rule);
+        }
+        ruleset
     }
 
     /// Has the drains reported. Their addresses must be gone: another node may add one when it reads the report.
@@ -209,8 +220,7 @@ impl Handover {
             let interface = facts.interfaces.get(&drain.vip.interface)?;
             Some((*vip, Source { interface: interface.index, mac: interface.mac?, released: drain.released }))
         });
-        let draining =
-            Draining { vips: sources.collect(), cluster_networks: ruleset::cluster_networks(facts) };
+        let draining = Draining { vips: sources.collect(), cluster_networks: facts.cluster() };
         self.draining.send_if_modified(|old| std::mem::replace(old, draining) != *old);
     }
 

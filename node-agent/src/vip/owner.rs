@@ -5,6 +5,7 @@
 //! which VIPs the node holds.
 
 mod advertise;
+mod coexist;
 mod contested;
 mod events;
 mod forgetting;
@@ -37,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client_gateways::{ClientGateways, Reports};
 use crate::vip::bgp::Bgp;
+use crate::vip::coexistence::Coexistence;
 use crate::vip::contest::Contests;
 use crate::vip::detect::{Ours, Questions};
 use crate::vip::egress;
@@ -100,6 +102,7 @@ pub(crate) struct Owner {
     pub(crate) election: Election,
     pub(crate) bgp: Bgp,
     pub(crate) handover: Handover,
+    pub(crate) coexistence: Coexistence,
     /// Tells the gate for pods that the gateways are in the kernel.
     pub(crate) gateway_source: watch::Sender<egress::GatewaySource>,
     /// The entries for `litek8s doctor` on this node.
@@ -272,6 +275,7 @@ impl Owner {
                     due = sooner(due, Duration::ZERO);
                 }
                 () = self.filters.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
+                () = self.coexistence.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
                 () = self.memory.forgetting.done() => self.forget(&[]),
             }
         }

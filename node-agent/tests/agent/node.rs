@@ -27,7 +27,7 @@ struct CommandLine {
 /// The namespaces and files of a test. They are deleted with it.
 pub(crate) struct Place {
     netns: Arc<Netns>,
-    outside: Netns,
+    pub(crate) outside: Netns,
     directory: tempfile::TempDir,
 }
 

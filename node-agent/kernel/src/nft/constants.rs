@@ -6,6 +6,8 @@ pub(super) const SUBSYSTEM: u16 = 10;
 pub(super) const INET: u8 = 1;
 /// `NFPROTO_IPV4`
 pub(super) const IPV4: u8 = 2;
+/// `NFPROTO_ARP`
+pub(super) const ARP: u8 = 3;
 /// `NFPROTO_NETDEV`
 pub(super) const NETDEV: u8 = 5;
 /// `NFPROTO_BRIDGE`

@@ -3,7 +3,7 @@
 //! Such a chain is empty in the model. Its rules are written whenever the chain is added or flushed, and it reads as
 //! foreign when it has any others, so it is repaired like the rest of its table.
 
-use super::constants::{BRIDGE, INET, NETDEV};
+use super::constants::{ARP, BRIDGE, INET, NETDEV};
 use super::expression::{Program, fixed};
 
 /// How the names of the chains that log begin; see [`TableWriter::open_logging`](crate::TableWriter::open_logging).
@@ -31,6 +31,8 @@ pub(super) enum Dialect {
     Ports,
     /// Of family `netdev`, with the rules of a [`FrameForwarder`](crate::FrameForwarder).
     Forwarding,
+    /// Of family `arp`, with the rule of an [`ArpFilter`](crate::ArpFilter).
+    Arp,
 }
 
 impl Dialect {
@@ -40,6 +42,7 @@ impl Dialect {
             Self::Plain | Self::Logging(_) => INET,
             Self::Ports => BRIDGE,
             Self::Forwarding => NETDEV,
+            Self::Arp => ARP,
         }
     }
 
@@ -58,6 +61,7 @@ impl Dialect {
             }
             Self::Ports => fixed::port_rules(chain),
             Self::Forwarding => self.device(chain).map(|_| fixed::forwarding_rules()),
+            Self::Arp => Some(vec![fixed::hide_addresses()]),
         }
     }
 }

@@ -8,17 +8,17 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use litek8s_plan::{Family, RouteKey};
+use litek8s_plan::{Family, Route, RouteKey};
 use rtnetlink::packet_route::address::{
     AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo,
 };
 use rtnetlink::packet_route::link::{
-    InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+    AfSpecInet, AfSpecUnspec, InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use rtnetlink::packet_route::route::{
-    RouteAttribute, RouteIp6Tunnel as V6, RouteIp6TunnelFlags, RouteIpTunnel as V4, RouteIpTunnelFlags,
-    RouteLwEnCapType, RouteLwTunnelEncap as Encap, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
-    RouteType,
+    RouteAttribute, RouteFlags, RouteIp6Tunnel as V6, RouteIp6TunnelFlags, RouteIpTunnel as V4,
+    RouteIpTunnelFlags, RouteLwEnCapType, RouteLwTunnelEncap as Encap, RouteMessage, RouteMetric,
+    RouteNextHop, RouteNextHopFlags, RouteProtocol, RouteScope, RouteType,
 };
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
@@ -50,6 +50,17 @@ pub(super) fn link(name: &str, vxlan: &Vxlan) -> LinkMessage {
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))]),
     ];
     message
+}
+
+/// The link's own setting.
+pub(super) fn rp_filter(link: &LinkMessage) -> Option<i32> {
+    let families = link
+        .attributes
+        .iter()
+        .find_map(|one| if let LinkAttribute::AfSpecUnspec(all) = one { Some(all) } else { None })?;
+    let inet =
+        families.iter().find_map(|one| if let AfSpecUnspec::Inet(all) = one { Some(all) } else { None })?;
+    inet.iter().find_map(|one| if let AfSpecInet::DevConf(conf) = one { Some(conf.rp_filter) } else { None })
 }
 
 /// With the scope `host` (IPv4) and deprecated (IPv6), it is never chosen as a source.
@@ -106,6 +117,16 @@ pub(super) fn route(
             attributes.push(RouteAttribute::Gateway((*router).into()));
             attributes.push(RouteAttribute::Oif(index(link, names)?));
         }
+        PolicyRoute::OnLink(router, links) => {
+            let mut hops = Vec::new();
+            for link in links {
+                let mut hop = RouteNextHop::default();
+                (hop.interface_index, hop.flags) = (index(link, names)?, RouteNextHopFlags::Onlink);
+                hop.attributes.push(RouteAttribute::Gateway((*router).into()));
+                hops.push(hop);
+            }
+            attributes.push(RouteAttribute::MultiPath(hops));
+        }
         PolicyRoute::Tunnel { vni, local, remote, mtu } => {
             attributes.push(RouteAttribute::Oif(index(vxlan, names)?));
             attributes.extend(encapsulation(u64::from(*vni), *local, *remote)?);
@@ -148,7 +169,13 @@ pub(super) fn read_route(
     vxlan: &str,
     names: &Names,
 ) -> Option<(RouteKey, Option<PolicyRoute>)> {
-    let (key, _) = read_any_route(message, names).filter(|_| message.header.protocol == protocol)?;
+    let (key, found) = read_any_route(message, names).filter(|_| message.header.protocol == protocol)?;
+    if let Route::Multipath { hops, .. } = found
+        && (hops.len() > 1 || message.header.flags.contains(RouteFlags::Onlink))
+    {
+        let links = hops.iter().map(|hop| hop.interface.clone()).collect();
+        return Some((key, hops.first().map(|hop| PolicyRoute::OnLink(hop.gateway, links))));
+    }
     let (mut router, mut link, mut tunnel, mut mtu) = (None, None, None, None);
     for attribute in &message.attributes {
         match attribute {

@@ -109,4 +109,6 @@ pub enum PolicyRoute {
     },
     /// To the neighbours on this interface.
     Link(String),
+    /// To this router on each of these interfaces, where it needs no route of its own (`onlink`).
+    OnLink(IpAddr, BTreeSet<String>),
 }

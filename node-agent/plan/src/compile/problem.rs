@@ -36,7 +36,7 @@ pub enum Problem {
     InterfaceMissing(String),
     /// The interface is down.
     InterfaceDown(String),
-    /// The interface's reverse path filter is strict, so that requests from beyond the VIP's network are dropped.
+    /// The interface's reverse path filter is strict and ignores marks, so it may drop clients beyond the router.
     RpFilterStrict(String),
 }
 
@@ -117,7 +117,8 @@ impl fmt::Display for Problem {
             Self::RpFilterStrict(name) => {
                 write!(
                     f,
-                    "rp_filter is 1 on {name}: clients beyond the VIP's network are dropped; set it to 2 or 0"
+                    "rp_filter is 1 on {name}, where the agent has not turned on src_valid_mark: clients beyond the \
+                     router may be dropped; see its log"
                 )
             }
         }
@@ -185,7 +186,7 @@ pub(super) fn problems<'a>(
     match facts.interfaces.get(&vip.interface) {
         None => found.push(Problem::InterfaceMissing(vip.interface.clone())),
         Some(interface) if !interface.up => found.push(Problem::InterfaceDown(vip.interface.clone())),
-        Some(interface) if interface.rp_filter == 1 && vip.family() == Family::V4 => {
+        Some(interface) if vip.needs_src_valid_mark(interface) && !interface.src_valid_mark => {
             found.push(Problem::RpFilterStrict(vip.interface.clone()));
         }
         Some(_) => {}

@@ -148,6 +148,8 @@ fn a_strict_reverse_path_filter_keeps_the_prefix_route_and_is_reported() {
     let mut facts = golden_facts();
     facts.interfaces.get_mut("eth1").unwrap().rp_filter = 1;
     assert_eq!(reasons(&facts, "default/web-1"), ["RpFilterStrict"]);
+    facts.interfaces.get_mut("eth1").unwrap().src_valid_mark = true;
+    assert!(compile(&facts).problems.is_empty());
     assert!(compile(&facts).desired.addresses.values().all(|address| !address.no_prefix_route));
 }
 

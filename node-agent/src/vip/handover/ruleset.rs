@@ -43,6 +43,7 @@ pub(super) struct Ruleset {
 struct ReturnPath<'a> {
     interface: &'a str,
     connected: IpNet,
+    on_link: IpNet,
     gateway: Option<IpAddr>,
     routed: Vec<IpNet>,
 }
@@ -52,19 +53,18 @@ impl<'a> ReturnPath<'a> {
         let router = vip.gateway.filter(|_| vip.is_routed());
         let connected = router.map_or(vip.virtual_cidr.trunc(), |router| interface.network_of(router));
         let routed = normalise(connected, &vip.source_cidrs).routes;
-        Self { interface: &vip.interface, connected, gateway: vip.gateway, routed }
+        Self {
+            interface: &vip.interface,
+            connected,
+            on_link: vip.on_link(interface),
+            gateway: vip.gateway,
+            routed,
+        }
     }
 
     fn family(&self) -> Family {
         Family::of(self.connected.addr())
     }
-}
-
-/// The networks of pods and Services, and the nodes.
-pub(super) fn cluster_networks(facts: &Facts) -> Vec<IpNet> {
-    merged(
-        facts.cluster_networks.iter().copied().chain(facts.node_addresses.iter().copied().map(IpNet::from)),
-    )
 }
 
 /// `taken` are the marks that VIPs have or are about to get.
@@ -92,7 +92,7 @@ pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], i
         let mut rule = PolicyRule::new(path.family(), priority, PolicyAction::Lookup(number));
         (rule.mark, rule.mask) = (mark, facts.mask);
         ruleset.routing.rules.insert(rule);
-        add_routes(&mut ruleset, path, interface, number);
+        add_routes(&mut ruleset, facts, path, interface, number);
         replies.push(mark_replies(&mut table, path, vips, facts.mask, mark));
         let astray = [
             is_translated(),
@@ -138,17 +138,31 @@ fn filter_arrivals(table: &mut Table, draining: &[&Vip], in_grace: &[&Vip]) {
         .insert("untranslated".to_owned(), Chain::filter(Hook::Forward, ARRIVAL_PRIORITY, untranslated));
 }
 
-fn add_routes(ruleset: &mut Ruleset, path: &ReturnPath<'_>, interface: &Interface, table: u32) {
+fn add_routes(
+    ruleset: &mut Ruleset,
+    facts: &Facts,
+    path: &ReturnPath<'_>,
+    interface: &Interface,
+    table: u32,
+) {
     if !interface.up {
         return;
     }
     let (routes, link) = (&mut ruleset.routing.routes, PolicyRoute::Link(path.interface.to_owned()));
     let key = |table, destination| RouteKey { table, destination, metric: METRIC };
-    routes.insert(key(table, path.connected), link.clone());
+    // For a reverse path filter that uses the mark.
+    let inside = facts
+        .cluster()
+        .into_iter()
+        .filter(|one| Family::of(one.addr()) == path.family() && !path.on_link.contains(one));
+    routes.extend(inside.map(|network| (key(table, network), PolicyRoute::Throw)));
     if let Some(gateway) = path.gateway {
         let via = PolicyRoute::Via(gateway, path.interface.to_owned());
-        routes.extend(path.routed.iter().map(|network| (key(table, *network), via.clone())));
+        routes.extend(
+            path.routed.iter().chain([&path.connected]).map(|network| (key(table, *network), via.clone())),
+        );
     }
+    routes.insert(key(table, path.on_link), link.clone());
     if path.family() == Family::V4 {
         if !interface.foreign.iter().any(|own| own.addr().is_ipv4()) {
             ruleset.unnumbered.insert(interface.index);
@@ -179,7 +193,7 @@ fn mark_replies(table: &mut Table, path: &ReturnPath<'_>, vips: &[&Vip], mask: u
 
 /// Leads the packets of Services that leave the cluster to `replies`, from pods and from the node's own network.
 fn hook_replies(table: &mut Table, facts: &Facts, replies: Vec<Rule>) {
-    let networks = cluster_networks(facts);
+    let networks = facts.cluster();
     let inside = Family::ALL.map(|family| {
         let set = name("cluster-networks", family);
         table.sets.insert(set.clone(), network_set(family, &networks));

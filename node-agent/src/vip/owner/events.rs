@@ -86,7 +86,7 @@ impl Owner {
                 let Some(change) = own else {
                     return match (self.election.takeovers().next(), is_successor) {
                         (Some(_), _) => SETTLE_MOVES,
-                        (None, _) if has_moved => SETTLE_MOVES,
+                        (None, _) if has_moved || self.coexistence.has_ipvs => SETTLE_MOVES,
                         (None, true) => SETTLE_STANDBY,
                         (None, false) => FULL_PASS,
                     };

@@ -47,6 +47,7 @@ impl Owner {
             let mut observed = self.kernel.observe().await.context("read the kernel")?;
             facts.vips = self.select_vips(&known.facts, &observed);
             self.ledger.sort_out(&mut observed);
+            self.sync_src_valid_mark(&facts, &known.client_gateways, &mut observed).await;
             facts.see(&observed);
             facts.in_company = self.in_company();
             self.remember_vips(&mut facts, &observed);
@@ -68,6 +69,7 @@ impl Owner {
                 continue;
             }
             self.prepare_handover(&facts, &mut plan, &observed).await;
+            self.coexist(&facts, &mut plan, &observed).await;
             let mut ops = diff(&plan.desired, &observed);
             if ops.iter().filter_map(added).any(|address| self.memory.forgetting.takes(address)) {
                 // The pending deletion would also hit new connections to the address that is about to be added.
@@ -334,6 +336,7 @@ impl Owner {
             masters: &self.memory.survey.masters,
             attachments: &self.memory.survey.attachments,
             without_bgp: &self.bgp.sessions.lost(),
+            refused: self.coexistence.failure.as_deref(),
             rules: &self.memory.conflicts,
             undone: self.memory.undone >= UNDONE,
         };

@@ -1,5 +1,5 @@
 //! The rules that the model cannot express, as programs: those that log, clamp the segment size, test TCP's flags, forward
-//! frames, and guard the pods' bridge ports.
+//! frames, filter ARP, and guard the pods' bridge ports.
 
 use litek8s_nft::{Family, Field, Selector, Verdict, protocol};
 
@@ -48,6 +48,14 @@ const MIN_FORWARDED_TTL: u8 = 129;
 const ICMP_HEADER: u32 = 8;
 /// A register behind the longest key of a connection.
 const NEXT_HOST: Register = 12;
+
+/// The name of the set of an [`ArpFilter`](crate::ArpFilter).
+pub(in crate::nft) const HIDDEN_ADDRESSES: &str = "hidden-addresses";
+
+/// `arp saddr ip @hidden-addresses drop`
+pub(in crate::nft) fn hide_addresses() -> Program {
+    rule().then(Expression::Load(0, ARP_SENDER)).member(HIDDEN_ADDRESSES).drop()
+}
 
 /// `tcp flags & syn == 0 drop`
 pub(in crate::nft) fn only_syn() -> Program {

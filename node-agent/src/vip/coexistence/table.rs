@@ -1,0 +1,142 @@
+//! The nftables table that corrects the plan's marks by the way that a client's packets arrive. Pure.
+//!
+//! | a packet to a VIP | gets | because |
+//! | --- | --- | --- |
+//! | meets a strict `rp_filter` | the VIP's mark while it is routed | only the VIP's table leads back to the client |
+//! | comes out of a VPN | replies without a mark | the VIP's router does not know the client |
+//! | skips the router of a routed VIP | replies that do so too | a stateful router must see both directions or none |
+//! | is delivered to the node | no mark | IPVS would send it on to a pod with that mark |
+
+use ipnet::IpNet;
+use litek8s_nft::{
+    Chain, ChainType, CtState, Datum, Family, Field, Hook, Match, Rule, Selector, Set, Statement, Table,
+    Test, Verdict,
+};
+use litek8s_plan::{Facts, IPVS_INTERFACE, Vip, merged};
+
+use crate::vip::routers::RouterStates;
+
+/// The name of this table in family `inet`, and of the filter in family `arp`.
+pub(super) const TABLE: &str = "netwrangler-coexistence";
+/// The bit of a packet's mark that sends it straight to its neighbour.
+pub(super) const DIRECT: u32 = 0x800;
+/// The bits of the conntrack mark that tell how the other end's packets arrive.
+const FROM_NEIGHBOUR: u32 = 0x0200_0000;
+const FROM_VPN: u32 = 0x0400_0000;
+
+/// After Tailscale has restored its marks (-150), before destination NAT.
+const ARRIVAL_PRIORITY: i32 = -125;
+/// Just after the chains that mark for VIPs, and for those that drain.
+const PREROUTING_PRIORITY: i32 = 2;
+const OUTPUT_PRIORITY: i32 = -148;
+/// Right after routing.
+const UNMARK_PRIORITY: i32 = -300;
+
+/// Whether a neighbour may skip the VIP's router, as it does after an ICMP redirect, and [`DIRECT`] is free.
+pub(super) fn has_direct_clients(facts: &Facts, vip: &Vip) -> bool {
+    vip.is_routed() && facts.mask & DIRECT == 0
+}
+
+/// `None` on a node that needs none of it.
+pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates) -> Option<Table> {
+    let mut table = Table::new(TABLE);
+    let unmark = || Statement::SetMark { mask: facts.mask, value: 0 };
+    let (mut arrivals, mut forward, cluster) = (Vec::new(), Vec::new(), facts.cluster());
+    for family in Family::ALL {
+        let mut chains = Set::verdict_map([Field::Address(family)]);
+        for &(vip, mark) in vips.iter().filter(|(vip, _)| vip.family() == family) {
+            let mut rules = [from_vpns(facts, vip), from_neighbours(facts, vip, routers)].concat();
+            rules.extend(for_strict_filter(&mut table, facts, vip, mark));
+            if !rules.is_empty() {
+                let chain = format!("to-{mark:08x}");
+                table.chains.insert(chain.clone(), Chain::regular(rules));
+                chains.put([Datum::from(vip.address())], Verdict::Goto(chain));
+            }
+        }
+        let version = if family == Family::V4 { 4 } else { 6 };
+        let [map, inside] = ["vips", "cluster-networks"].map(|stem| format!("{stem}-ipv{version}"));
+        arrivals.push(Rule::always(Statement::VerdictMap(vec![Selector::Destination(family)], map.clone())));
+        forward.push(Rule::new([Match::member([Selector::Destination(family)], &inside)], [unmark()]));
+        table.sets.extend([(map, chains), (inside, network_set(family, &cluster))]);
+    }
+    let has_direct = vips.iter().any(|(vip, _)| has_direct_clients(facts, vip));
+    let has_ipvs = !vips.is_empty() && facts.interfaces.contains_key(IPVS_INTERFACE);
+    if table.chains.is_empty() && !has_direct && !has_ipvs {
+        return None;
+    }
+    let mut replies = vec![Rule::new([has_bit(FROM_VPN)], [unmark()])];
+    if has_direct {
+        let direct =
+            |value| Rule::new([has_bit(FROM_NEIGHBOUR)], [Statement::SetMark { mask: DIRECT, value }]);
+        replies.push(direct(DIRECT));
+        table.chains.insert(
+            "unmark-postrouting".to_owned(),
+            Chain::filter(Hook::Postrouting, UNMARK_PRIORITY, [direct(0)]),
+        );
+    }
+    let mut output = Chain::filter(Hook::Output, OUTPUT_PRIORITY, replies.clone());
+    output.base.iter_mut().for_each(|base| base.kind = ChainType::Route);
+    let chains = [
+        ("arrivals", Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, arrivals)),
+        ("replies-prerouting", Chain::filter(Hook::Prerouting, PREROUTING_PRIORITY, replies)),
+        ("replies-output", output),
+        ("unmark-forward", Chain::filter(Hook::Forward, UNMARK_PRIORITY, forward)),
+        ("unmark-input", Chain::filter(Hook::Input, UNMARK_PRIORITY, [Rule::always(unmark())])),
+    ];
+    table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
+    Some(table)
+}
+
+/// WireGuard and Tailscale accept a source only from the peer that they would send its replies to.
+fn from_vpns(facts: &Facts, vip: &Vip) -> Vec<Rule> {
+    let is_vpn = |name: &&String| name.starts_with("tailscale") || facts.tunnels.contains_key(*name);
+    let vpns = facts.interfaces.keys().filter(is_vpn).filter(|name| **name != vip.interface);
+    let remember = || [Statement::SetCtMark { mask: FROM_VPN, value: FROM_VPN }];
+    vpns.filter(|_| !vip.source_cidrs.is_empty())
+        .map(|name| Rule::new([Match::input(name), Test::CtState(CtState::NEW).into()], remember()))
+        .collect()
+}
+
+/// Every packet counts, because a redirect takes effect in the middle of a connection.
+fn from_neighbours(facts: &Facts, vip: &Vip, routers: &RouterStates) -> Vec<Rule> {
+    let router =
+        routers.iter().find(|(one, _)| one.interface == vip.interface && Some(one.address) == vip.gateway);
+    let Some(mac) = router.and_then(|(_, state)| state.mac()).filter(|_| has_direct_clients(facts, vip))
+    else {
+        return Vec::new();
+    };
+    let remember = |sender: Match, value| {
+        let is_no_error = Test::CtState(CtState::NEW | CtState::ESTABLISHED).into();
+        Rule::new(
+            [Match::input(&vip.interface), is_no_error, sender],
+            [Statement::SetCtMark { mask: FROM_NEIGHBOUR, value }],
+        )
+    };
+    let is_router = Match::is(Selector::HardwareSource, Datum::Hardware(mac));
+    vec![remember(is_router.clone(), 0), remember(!is_router, FROM_NEIGHBOUR)]
+}
+
+/// Other sources than the VIP's clients are still checked against the node's own routes.
+fn for_strict_filter(table: &mut Table, facts: &Facts, vip: &Vip, mark: u32) -> Option<Rule> {
+    facts.interfaces.get(&vip.interface).filter(|interface| vip.needs_src_valid_mark(interface))?;
+    let mut matches = vec![Match::input(&vip.interface)];
+    let clients = merged(vip.source_cidrs.iter().copied());
+    if !clients.contains(&Family::V4.everywhere()) {
+        let name = format!("clients-{mark:08x}");
+        matches.push(Match::member([Selector::Source(Family::V4)], &name));
+        table.sets.insert(name, network_set(Family::V4, &clients));
+    }
+    Some(Rule::new(matches, [Statement::SetMark { mask: facts.mask, value: mark }]))
+}
+
+fn has_bit(bit: u32) -> Match {
+    Match::is(Selector::CtMark(bit), Datum::Mark(bit))
+}
+
+fn network_set(family: Family, networks: &[IpNet]) -> Set {
+    let mut set = Set::new([Field::Address(family)]).interval();
+    for network in networks.iter().filter(|network| Family::of(network.addr()) == family) {
+        set.insert([Datum::from(*network)]);
+    }
+    set
+}
