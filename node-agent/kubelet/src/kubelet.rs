@@ -142,7 +142,11 @@ impl Kubelet {
             host.images.run(shutdown.clone()),
             shutdown::run(&host, self.config.stopping.clone(), &self.has_containers),
         );
-        let plugins = OptionFuture::from(host.plugins.as_ref().map(|plugins| plugins.run(&host)));
+        let table = host.table.clone();
+        let active =
+            move || table.all().iter().filter(|it| !it.progress.finished).map(|it| it.pod.clone()).collect();
+        let plugins =
+            OptionFuture::from(host.plugins.as_ref().map(|plugins| plugins.run(&host.devices, active)));
         let plugins = join3(plugins, host.devices.run(), devices::report(&host.client, &host.devices));
         let others = async { tokio::join!(report, eviction.run(), images, local_path, plugins, drain) };
         tokio::select! {

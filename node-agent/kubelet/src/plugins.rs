@@ -1,11 +1,12 @@
 //! The node's side of the programs that extend it through the kubelet's root directory: CSI drivers and device plugins.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::Client;
 use litek8s_plugins::{Handler, Plugin};
 
-use crate::host::Host;
 use crate::root::Root;
 
 /// The root directory, and the volumes of its drivers.
@@ -28,11 +29,12 @@ impl Plugins {
         Some(Self { csi: litek8s_csi::Manager::new(client.clone(), &root.path, state_dir), root })
     }
 
-    /// Never returns.
-    pub(crate) async fn run(&self, host: &Host) {
-        let (devices, table) = (&host.devices, host.table.clone());
-        let active =
-            move || table.all().iter().filter(|it| !it.progress.finished).map(|it| it.pod.clone()).collect();
+    /// Never returns. `active` lists the pods that have not finished.
+    pub(crate) async fn run(
+        &self,
+        devices: &litek8s_devices::Manager,
+        active: impl Fn() -> Vec<Arc<Pod>> + Send + Sync + 'static,
+    ) {
         let (root, handler) = (&self.root.path, ByKind { csi: self.csi.clone(), devices: devices.clone() });
         tokio::join!(
             litek8s_plugins::run(root.join("plugins_registry"), handler),

@@ -85,3 +85,20 @@ impl Store {
         self.records.join(format!("{volume}{SUFFIX}"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_0_3_0_are_read() {
+        let state = tempfile::tempdir().unwrap();
+        let store = Store::new(state.path(), None);
+        fs::create_dir_all(state.path().join("volumes")).unwrap();
+        for (stored, node) in [("2::/data/a:b", "here"), ("2:other:/data/a:b", "other")] {
+            fs::write(state.path().join("volumes/pvc-1.generation"), stored).unwrap();
+            let found = store.generation("here", "pvc-1").unwrap();
+            assert_eq!((found.number, found.location()), (2, Location::new(node, "/data/a:b")));
+        }
+    }
+}
