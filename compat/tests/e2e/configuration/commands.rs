@@ -15,7 +15,7 @@ const COMMANDS: &str = "tree, query up, policy explain a b 80, vip explain, vip 
     server list, server remove a, token list, token create, token delete abcdef, token rotate, certificate check, \
     certificate rotate, certificate revoke a, certificate rotate-ca, secrets-encrypt status, secrets-encrypt enable, \
     secrets-encrypt rotate, volume list, volume restore a, volume import /a --node a --claim a, volume move a --to a, \
-    volume rebind a, \
+    volume rebind a, backup run, backup list, backup check, backup restore a, \
     peer list, peer add a, peer remove a";
 
 fn command(kubeconfig: &Path, context: &str, line: &str) -> Result<Command> {
