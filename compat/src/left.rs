@@ -37,9 +37,11 @@ pub fn nothing_in_force(cluster: &Cluster, node: &Member) -> Result<()> {
         for family in ["-4", "-6"] {
             let rules = cluster.run(node, &["ip", family, "rule"])?;
             left.extend(rules.lines().filter(|rule| rule.contains("proto 110")).map(str::to_owned));
-            let routes =
-                cluster.run(node, &["ip", family, "route", "show", "table", "all", "proto", "110"])?;
-            left.extend(routes.lines().map(str::to_owned));
+            for protocol in ["110", "116"] {
+                let routes =
+                    cluster.run(node, &["ip", family, "route", "show", "table", "all", "proto", protocol])?;
+                left.extend(routes.lines().map(str::to_owned));
+            }
         }
         left.extend(elements(cluster, node)?);
         left.extend(connections(cluster, node)?);

@@ -67,12 +67,7 @@ impl Dataplane {
         let neighbours = hops.values().flatten().map(|hop| (hop.gateway, hop.interface.clone())).collect();
         let hardware = self.routing.hardware_addresses(&neighbours).await?;
         let of = |link| rp_filter(&self.namespace, link);
-        Ok(Observed {
-            hops,
-            hardware,
-            is_rp_filter_strict: of("all").max(of("default")) == Some(1),
-            has_cilium: of("cilium_host").is_some(),
-        })
+        Ok(Observed { hops, hardware, has_cilium: of("cilium_host").is_some() })
     }
 
     /// What forbids comes first.

@@ -20,6 +20,9 @@ pub(super) const SOURCE_PORTS: (u16, u16) = (512, 599);
 pub(super) const DNS_PORT: u16 = 53;
 /// The bit of a packet's mark that keeps it away from the gateways, as a reply has to be.
 pub(super) const EXEMPT: u32 = 0x1000;
+/// The mark of a packet from behind a gateway, until it has passed the source checks in the table `raw`. The second bit
+/// is kube-proxy's, which sets and reads it only later.
+pub(super) const SOURCE_CHECK: u32 = EXEMPT | 0x8000;
 /// The number of the kernel's main table, which no gateway can have.
 pub(super) const NO_GATEWAY: u32 = 254;
 const RELAY_PORT: u16 = 10253;
@@ -38,7 +41,6 @@ pub(super) struct Observed {
     pub(super) hops: BTreeMap<IpAddr, Result<NextHop, String>>,
     /// Of those next hops that have answered.
     pub(super) hardware: BTreeMap<IpAddr, Mac>,
-    pub(super) is_rp_filter_strict: bool,
     pub(super) has_cilium: bool,
 }
 

@@ -52,12 +52,8 @@ fn bypass(plan: &Plan<'_>, placed: &Placed<'_>, clients: &[&LocalPod]) -> Option
 
 fn impairment(plan: &Plan<'_>, placed: &Placed<'_>) -> Option<String> {
     let spec = &placed.gateway.spec;
-    let is_involved = !placed.clients.is_empty() || matches!(placed.exit, Exit::Pod(_));
     let named = spec.clients.as_ref().map_or(0, |clients| clients.name_servers.len());
-    let why = if is_involved && plan.observed.is_rp_filter_strict {
-        "rp_filter is 1, which drops replies for other nodes' clients and connections to clients; set \
-         net.ipv4.conf.all.rp_filter to 2"
-    } else if plan.name_servers(placed.gateway).len() < named {
+    let why = if plan.name_servers(placed.gateway).len() < named {
         "a name server inside the cluster is not asked; name one behind the gateway"
     } else if plan.host.beside_kubelet && spec.is_default_route() && plan.local.foreign_dns.is_empty() {
         "clients have no cluster DNS; label its Service in kube-system with k8s-app=kube-dns"

@@ -5,6 +5,8 @@
 //! 70: fwmark 0x1000/0x1000 lookup REPLIES         200:     throw CLUSTER; default to the gateway pod, or its node
 //! 71: iif litek8s-gw tun_id 200 lookup 200        REPLIES: the addresses of each other node, to that node
 //! 71: from CLIENT fwmark 0/0x1000 lookup 200      CLOSED:  throw CLUSTER; default to nowhere
+//! 88: iif litek8s-gw lookup SOURCES               SOURCES: throw CLUSTER; default to nobody, on the gateway pods' links
+//! 88: iif lo fwmark 0x9000/0x9000 lookup SOURCES
 //! 89: iif litek8s-gw lookup CLOSED
 //! 89: from CLIENT fwmark 0/0x1000 lookup CLOSED
 //! ```
@@ -16,13 +18,15 @@ use ipnet::IpNet;
 use litek8s_kernel::{PolicyAction, PolicyRoute, PolicyRule, Routing, Vxlan};
 use litek8s_plan::{FALLBACK_METRIC, Family, RouteKey};
 
-use super::plan::{EXEMPT, Exit, LINK, NO_GATEWAY, PORT, Plan, SOURCE_PORTS, own_address};
+use super::plan::{EXEMPT, Exit, LINK, NO_GATEWAY, PORT, Plan, SOURCE_CHECK, SOURCE_PORTS, own_address};
 
 const CLOSED_TABLE: u32 = 0x4c39_0000;
-const REPLIES_TABLE: u32 = 0x4c39_0001;
+const REPLIES_TABLE: u32 = 0x4c3a_0001;
+const SOURCES_TABLE: u32 = 0x4c3a_0002;
 /// After the rules of cluster DNS.
 const REPLIES_PRIORITY: u32 = 70;
 const GATEWAY_PRIORITY: u32 = 71;
+const SOURCES_PRIORITY: u32 = 88;
 const CLOSED_PRIORITY: u32 = 89;
 const METRIC: u32 = 2000;
 /// No packet is too large for the link, and the outer one is fragmented instead. The sender of a reply could only be
@@ -41,6 +45,7 @@ pub(super) fn routing(plan: &Plan<'_>) -> Routing {
         vxlan.addresses.insert(own_address(family, NO_GATEWAY));
         add_table(&mut routing, plan, CLOSED_TABLE, family.everywhere(), PolicyRoute::Discard);
         routing.rules.insert(from_tunnel(family, None, CLOSED_PRIORITY, CLOSED_TABLE));
+        add_sources(&mut routing, plan, family);
     }
     routing
         .rules
@@ -84,6 +89,36 @@ fn add_table(routing: &mut Routing, plan: &Plan<'_>, table: u32, destination: Ip
     routing.routes.extend(inside.map(|network| (key(*network, METRIC), PolicyRoute::Throw)));
     routing.routes.insert(key(destination, METRIC), route);
     routing.routes.insert(key(destination, FALLBACK_METRIC - 1), PolicyRoute::Unreachable);
+}
+
+/// Shows source checks a way back to the hosts behind this node's gateway pods. A reverse lookup has no VNI: that of
+/// `rp_filter` comes from the tunnel, and that of a rule in netfilter, such as Calico's, from `lo` with the packet's mark.
+fn add_sources(routing: &mut Routing, plan: &Plan<'_>, family: Family) {
+    let (mut links, mut elsewhere) = (BTreeSet::new(), Vec::new());
+    for placed in
+        plan.gateways.iter().filter(|placed| Family::of(placed.gateway.destination.addr()) == family)
+    {
+        if let Exit::Pod(hop) = &placed.exit {
+            links.insert(hop.interface.clone());
+        } else if placed.gateway.refused.is_none() {
+            elsewhere.push(from_tunnel(
+                family,
+                Some(placed.gateway.table),
+                SOURCES_PRIORITY - 1,
+                CLOSED_TABLE,
+            ));
+        }
+    }
+    if links.is_empty() {
+        return;
+    }
+    // No host has this address, so a packet with an unknown VNI gets to no pod.
+    let nobody = PolicyRoute::OnLink(own_address(family, 0), links);
+    add_table(routing, plan, SOURCES_TABLE, family.everywhere(), nobody);
+    let mut marked = PolicyRule::new(family, SOURCES_PRIORITY, PolicyAction::Lookup(SOURCES_TABLE));
+    (marked.input, marked.mark, marked.mask) = (Some("lo".to_owned()), SOURCE_CHECK, SOURCE_CHECK);
+    routing.rules.extend([marked, from_tunnel(family, None, SOURCES_PRIORITY, SOURCES_TABLE)]);
+    routing.rules.extend(elsewhere);
 }
 
 fn add_replies(routing: &mut Routing, plan: &Plan<'_>, family: Family) {

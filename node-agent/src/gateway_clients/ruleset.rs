@@ -15,7 +15,7 @@ use litek8s_nft::{
 };
 use litek8s_plan::mesh;
 
-use super::plan::{EXEMPT, Exit, LINK, PORT, Plan, SOURCE_PORTS};
+use super::plan::{EXEMPT, Exit, LINK, PORT, Plan, SOURCE_CHECK, SOURCE_PORTS};
 use part::{Part, named};
 
 pub(super) const TABLE: &str = "litek8s-gateways";
@@ -32,6 +32,7 @@ pub(super) fn table(plan: &Plan<'_>) -> Table {
     let mut table = Table::new(TABLE);
     // Filters come after destination NAT and the VIPs' marks; NAT comes before that of Services and pod networks.
     let bases = [
+        ("raw", Chain::filter(Hook::Prerouting, -310, [])),
         ("tracked", Chain::filter(Hook::Prerouting, -195, [])),
         ("dnat", Chain::nat(Hook::Prerouting, -110, [])),
         ("prerouting", Chain::filter(Hook::Prerouting, 10, [])),
@@ -120,9 +121,14 @@ impl Part<'_> {
         let observed = self.plan.observed;
         for hop in observed.hops.values().flatten() {
             let mac = observed.hardware.get(&hop.gateway);
-            let mut matches = vec![Match::input(&hop.interface), !is_through()];
+            let mut matches = vec![Match::input(&hop.interface)];
             matches.extend(mac.map(|mac| Match::is(Selector::HardwareSource, Datum::Hardware(*mac))));
-            matches.extend(["cluster", "identified", "open"].map(|set| !self.source(set)));
+            matches.extend(["cluster", "identified"].map(|set| !self.source(set)));
+            // The pod network's source check would drop them all. Ours takes its place, once they are tracked.
+            for (chain, value) in [("raw", SOURCE_CHECK), ("tracked", 0)] {
+                self.add(chain, matches.clone(), [Statement::SetMark { mask: SOURCE_CHECK, value }]);
+            }
+            matches.extend([!self.source("open"), !is_through()]);
             self.add("prerouting", matches, [Statement::Counter, DROP]);
         }
     }
@@ -131,9 +137,15 @@ impl Part<'_> {
     fn classify(&mut self) {
         let (plan, family) = (self.plan, self.family);
         self.add("prerouting", [Match::input(LINK)], [ACCEPT]);
+        // With the mark that a client's answer will have, a reverse path filter finds the link of that answer.
+        self.add("prerouting", [self.destination("clients"), is_through()], [ACCEPT]);
+        self.add("prerouting", [self.destination("clients"), !self.source("cluster")], [SET_EXEMPT]);
         self.add("prerouting", [is_through(), self.destination("cluster")], [SET_EXEMPT, ACCEPT]);
         self.add("prerouting", [self.source("clients")], [self.goto("classify")]);
         self.add("output", [Match::output("lo")], [ACCEPT]);
+        // IPVS sends a client's packets on as the node's own, and does not record the translation.
+        let [is_for_api, _] = self.is_for_api();
+        self.add("output", [is_for_api, !self.destination("api")], [ACCEPT]);
         self.add("output", [self.source("clients"), Test::LocalSource.into()], [SET_THROUGH]);
         self.add("classify", [self.destination("cluster")], [ACCEPT]);
         self.add("classify", [Test::LocalDestination.into()], [ACCEPT]);

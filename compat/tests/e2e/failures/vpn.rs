@@ -59,6 +59,7 @@ async fn selected_pods_use_their_vpn_or_nothing() -> Result<()> {
     check("the cluster", the_cluster_stays_reachable(&cluster))?;
     check("unsolicited packets", nothing_begins_behind_the_gateway(&cluster))?;
     check("IPv6", a_second_gateway_opens_ipv6(&cluster))?;
+    check("source checks", source_checks_are_passed(&cluster))?;
     check("mistakes", mistakes_are_named(&cluster))?;
     check("without the agent", without_agent_and_server(&cluster).await)?;
     check("without the tunnel", without_tunnel_and_pod(&cluster))?;
@@ -155,6 +156,34 @@ fn a_second_gateway_opens_ipv6(cluster: &Cluster) -> Result<()> {
     gateway["spec"]["clients"]["nameServers"] = json!([]);
     cluster.kubectl.apply(&gateway.to_string())?;
     await_source(&network_of(cluster, &NODE_1, "blue-1")?, FAR_V6, "fd64::3")
+}
+
+/// A strict `rp_filter` on every link, with and without marks, and a check of the pods' sources like Calico's.
+fn source_checks_are_passed(cluster: &Cluster) -> Result<()> {
+    let on_all = |script: &str| {
+        (1..=3).try_for_each(|node| cluster.run(&Member::Node(node), &["sh", "-ec", script]).map(drop))
+    };
+    let outside = cluster.lab.namespace(&Member::Outside)?;
+    on_all(
+        "echo 1 | tee /proc/sys/net/ipv4/conf/*/rp_filter
+         nft 'table inet check { chain raw { type filter hook prerouting priority raw
+             iifname litek8s0 meta l4proto tcp fib saddr . mark . iif oif missing drop; }; }'",
+    )?;
+    for uses_mark in [0, 1] {
+        on_all(&format!("sysctl net.ipv4.conf.all.src_valid_mark={uses_mark}"))?;
+        for (name, node, to, source) in
+            [("red-1", NODE_1, FAR, RED), ("red-2", NODE_2, FAR, RED), ("blue-1", NODE_1, FAR_V6, "fd64::3")]
+        {
+            let pod = cluster.pod(name);
+            await_source(&network_of(cluster, &node, name)?, to, source).context(name)?;
+            pod.wait("a name outside", || pod.shell("nslookup -type=a $RANDOM.example | grep -w 192.0.2.9"))?;
+        }
+        await_source(&outside, "192.0.2.1:30080/cgi-bin/client", "192.0.2.254")?;
+        await_source(&outside, "203.0.113.10/cgi-bin/client", "203.0.113.254")?;
+    }
+    on_all(
+        "nft delete table inet check; sysctl net.ipv4.conf.all.rp_filter=2 net.ipv4.conf.all.src_valid_mark=0",
+    )
 }
 
 fn mistakes_are_named(cluster: &Cluster) -> Result<()> {

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use litek8s_kernel::{Kernel, Links, Notice};
-use litek8s_plan::{Desired, Facts, Gateway, GatewayPod, Observed, Op, compile, diff, free_mark};
+use litek8s_kernel::{Kernel, Links, Notice, PolicyRoute, PolicyRouting, Routing, Vxlan};
+use litek8s_plan::{Desired, Facts, Gateway, GatewayPod, Observed, Op, RouteKey, compile, diff, free_mark};
 
 use crate::scratch::Scratch;
 
@@ -429,6 +429,36 @@ async fn pods_behind_onlink_routes_are_next_hops() {
             place.settle(pods, true).await;
             let routes = place.routes();
             assert_eq!(routes.matches("dev overlay").count(), pods.len(), "{routes}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_tunnel_stays_loose_and_routes_over_several_links_are_written_once() {
+    let place = Place::new().await;
+    let (kernel, mut routing) =
+        (PolicyRouting::open(&place.node.netns, 114, "vx").unwrap(), Routing::default());
+    routing.vxlan = Some(Vxlan::new(8474, 1500));
+    for (flag, destination, router) in [("-4", "0.0.0.0/0", "254.0.0.0"), ("-6", "::/0", "fec0::")] {
+        for links in [&["cni0"][..], &["cni0", "eth0"], &["eth0"]] {
+            let route =
+                PolicyRoute::OnLink(router.parse().unwrap(), links.iter().map(ToString::to_string).collect());
+            routing.routes =
+                [(RouteKey { table: 7, destination: destination.parse().unwrap(), metric: 1 }, route)].into();
+            kernel.sync(&routing).await.unwrap();
+            let show = || place.node.sh(&format!("ip {flag} route show table 7"));
+            assert_eq!(show().matches("onlink").count(), links.len(), "{}", show());
+            // The model does not know this attribute, so another write would remove it.
+            let hops =
+                Vec::from_iter(links.iter().map(|link| format!("nexthop via {router} dev {link} onlink")))
+                    .join(" ");
+            place
+                .node
+                .sh(&format!("ip {flag} route replace default table 7 metric 1 proto 114 advmss 999 {hops}"));
+            place.node.sh("sysctl net.ipv4.conf.vx.rp_filter=1");
+            kernel.sync(&routing).await.unwrap();
+            assert!(show().contains("advmss 999"), "{}", show());
+            assert_eq!(place.node.sh("sysctl -n net.ipv4.conf.vx.rp_filter"), "2\n");
         }
     }
 }
