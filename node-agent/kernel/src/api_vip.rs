@@ -13,7 +13,7 @@ use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::kernel::tolerate;
+use crate::error::tolerate;
 use crate::links::{link_at, list_links};
 use crate::overlay::local_address;
 use crate::packet::send_frame;

@@ -58,3 +58,11 @@ impl KernelError {
         }
     }
 }
+
+/// Treats `errno` as success: the kernel is already in the wanted state.
+pub(crate) fn tolerate(result: Result<(), KernelError>, errno: i32) -> Result<(), KernelError> {
+    match result {
+        Err(error) if error.raw_os_error() == Some(errno) => Ok(()),
+        other => other,
+    }
+}

@@ -10,6 +10,7 @@ use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 
 use crate::announce::Announcer;
+use crate::error::tolerate;
 use crate::links::{list_links, promote_secondaries};
 use crate::master::{Master, master_of};
 use crate::monitor::Monitor;
@@ -380,12 +381,4 @@ impl Kernel {
 
 fn flow_of(op: &Op) -> Option<&Flow> {
     if let Op::Forget(flow) = op { Some(flow) } else { None }
-}
-
-/// Treats `errno` as success: the kernel is already in the wanted state.
-pub(crate) fn tolerate(result: Result<(), KernelError>, errno: i32) -> Result<(), KernelError> {
-    match result {
-        Err(error) if error.raw_os_error() == Some(errno) => Ok(()),
-        other => other,
-    }
 }

@@ -16,7 +16,7 @@ use rtnetlink::packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, Nei
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::KernelError;
-use crate::kernel::tolerate;
+use crate::error::tolerate;
 use crate::links::list_links;
 use crate::rtnl::Rtnl;
 

@@ -9,7 +9,7 @@ use rtnetlink::packet_route::rule::{RuleAttribute, RuleMessage};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::KernelError;
-use crate::kernel::tolerate;
+use crate::error::tolerate;
 use crate::links::list_links;
 use crate::routing::{Names, read_any_route, read_any_rule, route_message, route_request, rule_message};
 use crate::rtnl::Rtnl;
