@@ -140,7 +140,7 @@ fn findings(node: &Node<'_>) -> Vec<Finding> {
     found.extend(node.refused.map(|error| {
         finding(
             "CoexistenceFailed",
-            format!("VIPs may lose packets beside rp_filter, Tailscale or IPVS: {error}"),
+            format!("VIPs may lose packets beside rp_filter, Tailscale or IPVS: {error}; check that the kernel has nftables for inet and arp"),
         )
     }));
     for rule in node.rules {

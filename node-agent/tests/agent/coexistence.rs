@@ -56,6 +56,8 @@ fn a_vip_and_its_egress_pass_every_reverse_path_filter_also_beside_tailscale() {
         web["status"] = json!({"endpoints": [{"address": "10.42.0.5"}]});
         api.put("vipaddresses", web);
         let agent = place.agent(api.serve(CancellationToken::new()).await);
+        place.sh("nft 'add chain ip proxy o { type nat hook output priority -100; ip daddr 203.0.113.11 dnat to 10.42.0.5; }'");
+        let node = Netns::current().unwrap();
         let works = || {
             ["203.0.113.254", "198.51.100.1"].iter().all(|client| {
                 succeeds(&place.outside, &format!("ping -c1 -W0.3 -I {client} 203.0.113.10"))
@@ -70,6 +72,8 @@ fn a_vip_and_its_egress_pass_every_reverse_path_filter_also_beside_tailscale() {
             );
             place.sh(&line);
             eventually(&line, || own_setting() == ours && works()).await;
+            eventually("the node reaches another's VIP", || succeeds(&node, "ping -c1 -W0.3 203.0.113.11"))
+                .await;
             eventually("the VIP is ready", || is_ready(&api, "web-1")).await;
             assert_ne!(condition(&api, "web-1", "Degraded").unwrap_or_default().0, "True");
         }

@@ -6,6 +6,7 @@
 //! | comes out of a VPN | replies without a mark | the VIP's router does not know the client |
 //! | skips the router of a routed VIP | replies that do so too | a stateful router must see both directions or none |
 //! | is delivered to the node | no mark | IPVS would send it on to a pod with that mark |
+//! | is the node's own, and translated to a pod | no mark | under a strict filter its source may be another VIP, as a reply's is |
 
 use ipnet::IpNet;
 use litek8s_nft::{
@@ -29,7 +30,7 @@ const ARRIVAL_PRIORITY: i32 = -125;
 /// Just after the chains that mark for VIPs, and for those that drain.
 const PREROUTING_PRIORITY: i32 = 2;
 const OUTPUT_PRIORITY: i32 = -148;
-/// Right after routing.
+/// After routing, before IPVS, source NAT and the plan's check of marked packets.
 const UNMARK_PRIORITY: i32 = -300;
 
 /// Whether a neighbour may skip the VIP's router, as it does after an ICMP redirect, and [`DIRECT`] is free.
@@ -41,7 +42,7 @@ pub(super) fn has_direct_clients(facts: &Facts, vip: &Vip) -> bool {
 pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates) -> Option<Table> {
     let mut table = Table::new(TABLE);
     let unmark = || Statement::SetMark { mask: facts.mask, value: 0 };
-    let (mut arrivals, mut forward, cluster) = (Vec::new(), Vec::new(), facts.cluster());
+    let (mut arrivals, mut leaving, cluster) = (Vec::new(), Vec::new(), facts.cluster());
     for family in Family::ALL {
         let mut chains = Set::verdict_map([Field::Address(family)]);
         for &(vip, mark) in vips.iter().filter(|(vip, _)| vip.family() == family) {
@@ -56,12 +57,15 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
         let version = if family == Family::V4 { 4 } else { 6 };
         let [map, inside] = ["vips", "cluster-networks"].map(|stem| format!("{stem}-ipv{version}"));
         arrivals.push(Rule::always(Statement::VerdictMap(vec![Selector::Destination(family)], map.clone())));
-        forward.push(Rule::new([Match::member([Selector::Destination(family)], &inside)], [unmark()]));
+        leaving.push(Rule::new([Match::member([Selector::Destination(family)], &inside)], [unmark()]));
         table.sets.extend([(map, chains), (inside, network_set(family, &cluster))]);
     }
     let has_direct = vips.iter().any(|(vip, _)| has_direct_clients(facts, vip));
     let has_ipvs = !vips.is_empty() && facts.interfaces.contains_key(IPVS_INTERFACE);
-    if table.chains.is_empty() && !has_direct && !has_ipvs {
+    let has_strict = vips
+        .iter()
+        .any(|(vip, _)| facts.interfaces.get(&vip.interface).is_some_and(|link| link.rp_filter == 1));
+    if table.chains.is_empty() && !has_direct && !has_ipvs && !has_strict {
         return None;
     }
     let mut replies = vec![Rule::new([has_bit(FROM_VPN)], [unmark()])];
@@ -69,10 +73,7 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
         let direct =
             |value| Rule::new([has_bit(FROM_NEIGHBOUR)], [Statement::SetMark { mask: DIRECT, value }]);
         replies.push(direct(DIRECT));
-        table.chains.insert(
-            "unmark-postrouting".to_owned(),
-            Chain::filter(Hook::Postrouting, UNMARK_PRIORITY, [direct(0)]),
-        );
+        leaving.push(direct(0));
     }
     let mut output = Chain::filter(Hook::Output, OUTPUT_PRIORITY, replies.clone());
     output.base.iter_mut().for_each(|base| base.kind = ChainType::Route);
@@ -80,7 +81,7 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
         ("arrivals", Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, arrivals)),
         ("replies-prerouting", Chain::filter(Hook::Prerouting, PREROUTING_PRIORITY, replies)),
         ("replies-output", output),
-        ("unmark-forward", Chain::filter(Hook::Forward, UNMARK_PRIORITY, forward)),
+        ("unmark-postrouting", Chain::filter(Hook::Postrouting, UNMARK_PRIORITY, leaving)),
         ("unmark-input", Chain::filter(Hook::Input, UNMARK_PRIORITY, [Rule::always(unmark())])),
     ];
     table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
