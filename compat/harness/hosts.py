@@ -99,6 +99,7 @@ class Host:
         self.name, self.directory = name, directory / name
         self.directory.mkdir()
         self.daemons: list[subprocess.Popen[bytes]] = []
+        self._named: dict[str, subprocess.Popen[bytes]] = {}
         self.cgroups = Cgroup.plan(f"litek8s-upstream-{os.getpid()}-{name}")
         cleanup.callback(wait_for, f"the cgroups of {name} to go", lambda: all([x.remove() for x in self.cgroups]))
         for cgroup in self.cgroups:
@@ -133,6 +134,13 @@ class Host:
             self.daemons.append(
                 subprocess.Popen(self.command(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             )
+        self._named[name] = self.daemons[-1]
+
+    def kill(self, name: str) -> None:
+        """Ends what `start` has started, which is the child of nsenter."""
+        parent = self._named.pop(name)
+        os.kill(int(Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text()), signal.SIGKILL)
+        parent.wait()
 
     @contextlib.contextmanager
     def stopped(self) -> Iterator[None]:

@@ -30,7 +30,7 @@ MAX_NODES = 3
 
 @dataclass(frozen=True)
 class Settings:
-    # Whether nodes get what flannel's host-gw gives them: a bridge, routes to each other, and masquerading.
+    # Whether nodes get the simplest pod network: a bridge, routes to each other, and masquerading.
     pod_network: bool = True
     proxy_mode: str = "nftables"
     # After how long Kubernetes takes a silent node for lost. By default never, so that nothing can rely on it.
@@ -164,13 +164,7 @@ class UpstreamCluster(Cluster):
     def _await_registration(self, node: Host) -> None:
         pods = eventually(f"{node.name} to register", lambda: self.get(f"/api/v1/nodes/{node.name}")["spec"]["podCIDR"])
         # Only now: kubelet.sh has made the settings of the machine read-only. The size of the conntrack table is one.
-        node.start(
-            "kube-proxy",
-            TOOLS / "kubelet/bin/kube-proxy",
-            f"--kubeconfig={self._write_kubeconfig('system:kube-proxy', node.directory / 'kube-proxy.conf')}",
-            *(f"--proxy-mode={self.settings.proxy_mode}", f"--cluster-cidr={self.settings.families(PODS, PODS_V6)}"),
-            *("--conntrack-max-per-core=0", "--oom-score-adj=0"),
-        )
+        self._start_proxy(node)
         if self.settings.pod_network:
             for other in self.nodes.values():
                 if other is not node:
@@ -178,6 +172,21 @@ class UpstreamCluster(Cluster):
             node.shell(f"iptables -t nat -A POSTROUTING -s {PODS} ! -d {PODS} -j MASQUERADE")
             network = (HARNESS / "bridge.conflist").read_text().replace("POD_CIDR", pods)
             (node.directory / "cni/10-pods.conflist").write_text(network)
+
+    def _start_proxy(self, node: Host) -> None:
+        node.start(
+            "kube-proxy",
+            TOOLS / "kubelet/bin/kube-proxy",
+            f"--kubeconfig={self._write_kubeconfig('system:kube-proxy', node.directory / 'kube-proxy.conf')}",
+            *(f"--proxy-mode={self.settings.proxy_mode}", f"--cluster-cidr={self.settings.families(PODS, PODS_V6)}"),
+            *("--conntrack-max-per-core=0", "--oom-score-adj=0"),
+        )
+
+    def restart_proxies(self) -> None:
+        """A new kube-proxy rewrites all its rules."""
+        for node in self.nodes.values():
+            node.kill("kube-proxy")
+            self._start_proxy(node)
 
     def expect_nodes_ready(self) -> None:
         for node in self.items("/api/v1/nodes"):
@@ -225,6 +234,10 @@ class UpstreamCluster(Cluster):
 
         # A new kind is not served at once, and a new namespace takes no pod at once.
         eventually(f"{kind} {name} to be accepted", send)
+
+    def set_status(self, path: str, status: Json) -> None:
+        answer = self.call("PATCH", f"{path}/status", {"status": status}, "application/merge-patch+json")
+        expect(answer.ok, f"PATCH {path}/status: {answer}")
 
     def delete(self, path: str) -> None:
         """Returns when the object is gone."""

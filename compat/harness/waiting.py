@@ -1,13 +1,17 @@
 """Waits for what must happen. Times are in seconds."""
 
+import os
 import time
 from collections.abc import Callable
 from typing import TypeVar
 
 from harness.client import ApiError
 
+IS_EMULATED = "LITEK8S_IN_VM" in os.environ
 # A hang guard, for a machine that is busy with other things too.
-TIMEOUT = 240
+TIMEOUT = 900 if IS_EMULATED else 240
+# Every attempt takes processor time from what it waits for.
+INTERVAL = 2 if IS_EMULATED else 0.2
 T = TypeVar("T")
 
 
@@ -16,7 +20,7 @@ def expect(holds: object, otherwise: object) -> None:
         raise AssertionError(otherwise)
 
 
-def eventually(what: str, attempt: Callable[[], T], timeout: int = TIMEOUT, interval: float = 0.2) -> T:
+def eventually(what: str, attempt: Callable[[], T], timeout: int = TIMEOUT, interval: float = INTERVAL) -> T:
     """Repeats `attempt` until it raises nothing."""
     deadline = time.monotonic() + timeout
     while True:

@@ -10,33 +10,27 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Concatenate, ParamSpec, TypeVar
 
 import bgp
 import checks
 import gateway_clients
+import matrix
 import mesh_peers
 from handover import ipv6_network, open_connections
 from harness.programs import prepare_process
 from harness.upstream_cluster import Settings, UpstreamCluster
 from harness.waiting import eventually, expect
+from networks.flannel import FlannelVxlan
 from release import CHART, Release, build_image, package
 from sharing import shared_address
-
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
-def step(check: Callable[Concatenate[Release, P], T], release: Release, *more: P.args, **named: P.kwargs) -> T:
-    started = time.monotonic()
-    result = check(release, *more, **named)
-    print(f"  ok  {check.__name__} ({time.monotonic() - started:.0f} s)", flush=True)
-    return result
+from steps import step
 
 
 def beside_a_pod_network(release: Release) -> None:
-    """Two nodes that have a pod network."""
+    """Two nodes with flannel's VXLAN."""
     release.cluster.add_nodes(2)
+    FlannelVxlan(release.cluster).start()
+    eventually("the nodes to be ready", release.cluster.expect_nodes_ready)
     step(Release.install, release)
     for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress, checks.gateway):
         step(check, release)
@@ -128,7 +122,7 @@ def readme(release: Release) -> None:
 
 Scenario = Callable[[Release], None]
 SCENARIOS: dict[Scenario, Settings] = {
-    beside_a_pod_network: Settings(),
+    beside_a_pod_network: Settings(pod_network=False),
     as_the_pod_network: Settings(pod_network=False),
 }
 LONG_SCENARIOS: dict[Scenario, Settings] = {
@@ -138,6 +132,9 @@ LONG_SCENARIOS: dict[Scenario, Settings] = {
     a_lost_node: Settings(node_grace_period="50s"),
     packaged: Settings(),
     readme: Settings(),
+    matrix.k3s_with_tailscale: Settings(pod_network=False, proxy_mode="iptables"),
+    matrix.flannel_after_the_chart: Settings(pod_network=False),
+    matrix.calico_vxlan: Settings(pod_network=False, proxy_mode="iptables"),
 }
 
 

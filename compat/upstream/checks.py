@@ -7,13 +7,13 @@ from harness.client import condition
 from harness.manual import run_readme
 from harness.traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
 from harness.upstream_cluster import CLIENT, PODS, SERVICES, address_of
-from harness.waiting import eventually, expect
+from harness.waiting import INTERVAL, eventually, expect
 from release import VIPS, Pod, Release
 
 KUBELET_PORT, PROXY_PORT = 10250, 10256
 CLUSTER_POLICIES = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies"
 GUARD_IS_LOADED = "nft list set inet netwrangler pod-networks | grep elements"
-OFFICE = "172.30.0.1"
+OFFICE, LAN_VIP = "172.30.0.1", "192.0.2.50"
 
 
 def web_pods(release: Release) -> list[Pod]:
@@ -65,6 +65,16 @@ def ingress(release: Release) -> None:
         expect_closed(far, local[0], port)
 
 
+def lan(release: Release) -> None:
+    """A VIP on the nodes' own LAN, without `sourceCIDRs`, answers that LAN from the pods of all nodes."""
+    network = {"interface": "eth0", "networkCIDR": "192.0.2.0/24", "gatewayIP": "192.0.2.254"}
+    release.cluster.apply("netwrangler.dev/v1/VipNetwork", "lan", network)
+    release.expose("lan", "web", annotations={"netwrangler.dev/addresses": LAN_VIP})
+    release.await_vips("lan")
+    for pod in web_pods(release):
+        await_answer(release.cluster.network("server"), LAN_VIP, pod.name)
+
+
 def doctor(release: Release) -> None:
     """It finds nothing wrong in a cluster that works."""
     eventually("the doctor to be content", lambda: release.litek8s("doctor"))
@@ -83,7 +93,7 @@ def egress(release: Release) -> None:
 
         # The first has no VIP on its node when it starts, the second has.
         for name in ("out-1", "out-2"):
-            release.create_pod(name, "node-1", {"app": "out"}, before=f"until {ask}; do sleep 0.05; done &")
+            release.create_pod(name, "node-1", {"app": "out"}, before=f"until {ask}; do sleep {INTERVAL / 4}; done &")
             (vip,) = release.await_vips("out")
             eventually(f"{name} to be seen", partial(expect_seen, vip, f"/{name}"))
         expect(seen == {(vip, "/out-1"), (vip, "/out-2")}, f"the VIP is {vip}, and the outside saw {seen}")
@@ -133,13 +143,7 @@ def gateway(release: Release) -> None:
 
 
 def through_vpn(release: Release, clients: list[Path]) -> None:
-    release.create_pod(
-        "vpn",
-        "node-1",
-        {"app": "vpn", "netwrangler.dev/gateway": "enabled"},
-        before=f"ip address add {OFFICE}/32 dev lo",
-        securityContext={"capabilities": {"add": ["NET_ADMIN"]}},
-    )
+    release.create_gateway_pod("vpn", OFFICE)
     for network in clients:
         await_answer(network, OFFICE, "vpn")
 
@@ -250,6 +254,15 @@ def node_return(release: Release, node: str) -> None:
     eventually(f"{node} to have exactly its own VIPs", agrees)
 
 
+def nothing_left(release: Release) -> None:
+    for node in release.cluster.nodes.values():
+        # The rules with that mask are Tailscale's.
+        left = node.shell("ip rule | grep -vw 0xff0000")
+        left += node.shell(f"ip address; ip route show table all; nft list tables; ls {node.directory}/cni")
+        for word in ("203.0.113.", "fwmark", "proto 11", "172.30.", "netwrangler", "litek8s"):
+            expect(word not in left, f"{node.name} still has {word}:\n{left}")
+
+
 def uninstall(release: Release) -> None:
     """Nothing of ours is left in a kernel, nothing says that it is ready, and a namespace with a VIP can go."""
     cluster = release.cluster
@@ -259,11 +272,8 @@ def uninstall(release: Release) -> None:
     await_answer(cluster.client.network, *release.await_vips("shop", "shop"), "shop")
 
     release.upgrade("agent.cleanup=true")
-    release.helm("uninstall", "suite")
-    for node in cluster.nodes.values():
-        left = node.shell("ip address; ip rule; ip route show table all; nft list tables; ls /etc/cni/net.d")
-        for word in ("203.0.113.", "fwmark", "172.30.", "netwrangler", "litek8s"):
-            expect(word not in left, f"{node.name} still has {word}:\n{left}")
+    release.uninstall()
+    nothing_left(release)
     for kind in ("vipaddresses", "vipconfigs", "vipnetworks", "vipgateways"):
         for one in cluster.items(f"{VIPS}/{kind}"):
             expect(condition(one, "Ready").get("reason") == "Uninstalled", one)
@@ -272,12 +282,14 @@ def uninstall(release: Release) -> None:
         expect(condition(one, "Enforced").get("reason") == "Uninstalled", one)
     for service in cluster.items("/api/v1/services"):
         expect(condition(service, "netwrangler.dev/VipsReady").get("status") != "True", service)
-        expect(not service["status"]["loadBalancer"], service)
+        if release.is_default_load_balancer or "loadBalancerClass" in service["spec"]:
+            expect(not service["status"]["loadBalancer"], service)
     for one in cluster.items("/api/v1/nodes"):
         claims = f"{one['status']['conditions']} {one['metadata'].get('annotations')}"
         expect("litek8s.dev/" not in claims and "InMesh" not in claims, claims)
     # Without a pod network, containerd ends no pod that had one.
-    cluster.delete(f"/api/v1/namespaces/shop/pods/shop?gracePeriodSeconds={int(cluster.settings.pod_network)}")
+    has_network = any(cluster.directory.glob("node-1/cni/*.conflist"))
+    cluster.delete(f"/api/v1/namespaces/shop/pods/shop?gracePeriodSeconds={int(has_network)}")
     cluster.delete("/api/v1/namespaces/shop")
 
 

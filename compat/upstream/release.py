@@ -18,10 +18,11 @@ VIPS = "/apis/netwrangler.dev/v1"
 APPS = "/apis/apps/v1/namespaces/vips"
 # OwnerReferencesPermissionEnforcement learns of new kinds every 30 s, and until then refuses them as owners.
 UNKNOWN_OWNER = "is forbidden: cannot set blockOwnerDeletion in this case because cannot find RESTMapping"
-# Answers / with the pod's name, and /cgi-bin/client with the client's address.
-SERVER = r"""mkdir -p /tmp/www/cgi-bin; cd /tmp/www; hostname >index.html
+# Answers / with the pod's name, /large with LARGE_FILE, and /cgi-bin/client with the client's address.
+SERVER = r"""mkdir -p /tmp/www/cgi-bin; cd /tmp/www; hostname >index.html; seq 0 9999 >large
 printf '#!/bin/sh\nprintf "Content-Type: text/plain\\r\\n\\r\\n$REMOTE_ADDR"' >cgi-bin/client; chmod +x cgi-bin/client
 trap exit TERM; httpd -f -p 0.0.0.0:80 & wait"""
+LARGE_FILE = "\n".join(map(str, range(10_000)))
 
 
 def build_image(binary: Path, directory: Path) -> Path:
@@ -55,6 +56,7 @@ class Release:
 
     def __init__(self, cluster: UpstreamCluster, chart: Path = CHART) -> None:
         self.cluster, self.chart, self.upgrades = cluster, chart, 0
+        self.is_installed, self.is_default_load_balancer = False, True
 
     def _environment(self) -> list[str]:
         return ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={self.cluster.directory}"]
@@ -69,12 +71,30 @@ class Release:
         return run(*self._environment(), f"KUBECONFIG={self.cluster.kubeconfig}", binary, *arguments)
 
     def install(self, *values: str) -> str:
+        notes = self._install(*values)
+        self.await_rollout()
+        return notes
+
+    def install_without_pod_network(self) -> None:
+        """Returns when the agents run. The controllers cannot yet."""
+        self._install()
+
+        def running() -> None:
+            pods = self.cluster.items("/api/v1/namespaces/vips/pods?fieldSelector=status.phase=Running")
+            expect({pod["spec"]["nodeName"] for pod in pods} == self.cluster.nodes.keys(), f"{len(pods)} pods run")
+
+        eventually("an agent on each node", running)
+
+    def _install(self, *values: str) -> str:
         self.cluster.apply("v1/Namespace", "vips", {}, labels={"pod-security.kubernetes.io/enforce": "privileged"})
         repository, _, tag = IMAGE.partition(":")
         settings = ",".join([f"image.repository={repository}", f"image.tag={tag}", *values])
-        notes = self.helm("install", "suite", self.chart, f"--set={settings}")
-        self.await_rollout()
-        return notes
+        self.is_installed = True
+        return self.helm("install", "suite", self.chart, f"--set={settings}")
+
+    def uninstall(self) -> None:
+        self.helm("uninstall", "suite")
+        self.is_installed = False
 
     def upgrade(self, *values: str) -> None:
         """Replaces every pod."""
@@ -121,7 +141,7 @@ class Release:
         return eventually("a leader", holder)
 
     def configure_vips(self) -> None:
-        config = {"clusterCIDRs": [PODS, SERVICES], "defaultLoadBalancer": True}
+        config = {"clusterCIDRs": [PODS, SERVICES], "defaultLoadBalancer": self.is_default_load_balancer}
         self.cluster.apply("netwrangler.dev/v1/VipConfig", "default", config)
         network = {"interface": "eth1", "networkCIDR": "203.0.113.0/24", "gatewayIP": "203.0.113.254"}
         network_lists = {"pool": ["203.0.113.100-203.0.113.149"], "sourceCIDRs": ["0.0.0.0/0"]}
@@ -140,6 +160,16 @@ class Release:
         spec |= {"nodeName": node, "terminationGracePeriodSeconds": 1}
         self.cluster.apply("v1/Pod", name, spec, namespace=namespace, labels=labels)
 
+    def create_gateway_pod(self, name: str, address: str) -> None:
+        """A web server on node-1 that answers at an address behind the gateway."""
+        self.create_pod(
+            name,
+            "node-1",
+            {"app": name, "netwrangler.dev/gateway": "enabled"},
+            before=f"ip address add {address}/32 dev lo",
+            securityContext={"capabilities": {"add": ["NET_ADMIN"]}},
+        )
+
     def await_pod(self, name: str, namespace: str = "default") -> Pod:
         def running() -> Pod:
             pod = self.cluster.get(f"/api/v1/namespaces/{namespace}/pods/{name}")
@@ -151,6 +181,8 @@ class Release:
     def expose(self, name: str, app: str, spec: Json = None, namespace: str = "default", **metadata: Json) -> None:
         """A Service, of type LoadBalancer unless `spec` says otherwise."""
         whole = {"type": "LoadBalancer", "selector": {"app": app}, "ports": [{"port": 80}], **(spec or {})}
+        if whole["type"] == "LoadBalancer" and not self.is_default_load_balancer:
+            whole["loadBalancerClass"] = "netwrangler.dev/vip"
         self.cluster.apply("v1/Service", name, whole, namespace=namespace, **metadata)
 
     def await_vips(self, name: str, namespace: str = "default") -> list[str]:
