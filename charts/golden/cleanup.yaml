@@ -72,7 +72,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
   - apiGroups: [""]
     resources: [pods, services]
     verbs: [list, watch]
@@ -141,9 +141,9 @@ rules:
   - apiGroups: [netwrangler.dev]
     resources: [vipnetworks/finalizers]
     verbs: [update]
-  # Whether the node of a gateway's pod is dead or cut off.
+  # Whether the node of a gateway's pod is dead or cut off, and whether its clients' namespaces exist.
   - apiGroups: [""]
-    resources: [nodes]
+    resources: [nodes, namespaces]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]
@@ -592,7 +592,7 @@ spec:
   validationActions: [Deny]
 ---
 # Source: litek8s/templates/cleanup-job.yaml
-# Runs after the agents have cleaned up, before the release is deleted: removes statuses and finalizers.
+# Runs before the release is deleted. Once the agents have cleaned up, it removes statuses and finalizers.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -608,6 +608,7 @@ metadata:
   annotations:
     helm.sh/hook: pre-delete
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 2
   template:

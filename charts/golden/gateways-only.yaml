@@ -51,7 +51,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
   - apiGroups: [""]
     resources: [pods, services]
     verbs: [list, watch]
@@ -92,9 +92,9 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
-  # Whether the node of a gateway's pod is dead or cut off.
+  # Whether the node of a gateway's pod is dead or cut off, and whether its clients' namespaces exist.
   - apiGroups: [""]
-    resources: [nodes]
+    resources: [nodes, namespaces]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]

@@ -100,8 +100,8 @@ agent:
   # A host directory for state that must survive a restart of the agent. A reboot should clear it, as it clears the
   # kernel's state.
   stateDir: /run/litek8s-agent
-  # Set this before uninstalling. Each agent removes its configuration from the kernel and becomes ready when it is done.
-  # No controller runs, and `helm uninstall` removes statuses and finalizers.
+  # Set this before removing what `helm template` or Argo CD has rendered. Each agent removes its configuration from the kernel and
+  # becomes ready when it is done, and no controller runs. `helm uninstall` does the same by itself.
   cleanup: false
   # Install a ValidatingAdmissionPolicy that lets each agent write only its own node's objects. All agents share one ServiceAccount.
   restrictToNode: true

@@ -8,7 +8,7 @@ from harness.manual import run_readme
 from harness.traffic import MIRROR_PORT, await_answer, connect, expect_closed, mirror, uninterrupted
 from harness.upstream_cluster import CLIENT, PODS, SERVICES, address_of
 from harness.waiting import INTERVAL, eventually, expect
-from release import VIPS, Pod, Release
+from release import APPS, VIPS, Pod, Release
 
 KUBELET_PORT, PROXY_PORT = 10250, 10256
 CLUSTER_POLICIES = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies"
@@ -271,7 +271,10 @@ def uninstall(release: Release) -> None:
     release.expose("shop", "shop", namespace="shop")
     await_answer(cluster.client.network, *release.await_vips("shop", "shop"), "shop")
 
-    release.upgrade("agent.cleanup=true")
+    if "--mesh=true" in str(cluster.get(f"{APPS}/daemonsets/suite-litek8s-agent")["spec"]):
+        release.upgrade("agent.cleanup=true")
+    else:
+        eventually("the nodes to be ready", cluster.expect_nodes_ready)
     release.uninstall()
     nothing_left(release)
     for kind in ("vipaddresses", "vipconfigs", "vipnetworks", "vipgateways"):
@@ -311,14 +314,14 @@ def reinstall(release: Release) -> None:
 
 
 def cleanup_by_hand(release: Release) -> None:
-    """The command refuses while controllers work, and makes up for a plain `helm uninstall` afterwards."""
+    """The command refuses while controllers work, and makes up for `helm uninstall --no-hooks` afterwards."""
     command = ["controllers", "--cleanup", "--namespace=vips"]
     try:
         said = release.litek8s(*command)
     except ChildProcessError as error:
         said = str(error)
     expect("stop the controllers first" in said, said)
-    release.helm("uninstall", "suite")
+    release.helm("uninstall", "suite", "--no-hooks")
     eventually("the pods to go", lambda: expect(not release.cluster.items("/api/v1/namespaces/vips/pods"), "some stay"))
     release.litek8s(*command)
     vips = release.vips()

@@ -1,6 +1,7 @@
 //! `litek8s controllers --cleanup`: the last step of an uninstallation. It withdraws what controllers and agents
 //! have said in the API, and deletes nothing that a user wrote. `withdraw` says what is written to each kind.
 
+mod release;
 mod withdraw;
 
 use anyhow::{Context, bail};
@@ -42,9 +43,31 @@ pub fn cleanup(
     })
 }
 
+/// Stops the controllers of a release of the chart, has its agents clean their nodes, and then does [`cleanup`].
+/// `release` is `NAMESPACE/NAME`, where the DaemonSet is called `NAME-agent`.
+pub fn uninstall(
+    options: Options,
+    policy: PolicyOptions,
+    release: String,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (namespace, name) = release.split_once('/').context("--release must be NAMESPACE/NAME")?;
+        let client = client(&options).await?;
+        let stopped = shutdown.run_until_cancelled(release::stop(&client, namespace, name)).await;
+        stopped.context("the cleanup was interrupted: run it again")??;
+        // The servers of a litek8s cluster take the controllers' work back.
+        let has_statuses = options.vips || options.gateways || options.mesh || policy.policy;
+        if has_statuses { cleanup(options, policy, shutdown).await } else { Ok(()) }
+    })
+}
+
+async fn client(options: &Options) -> anyhow::Result<Client> {
+    connect::from_kubeconfig(options.kubeconfig.as_deref(), &Requests::new(&Metrics::default())).await
+}
+
 async fn withdraw_all(options: &Options, policy: PolicyOptions) -> anyhow::Result<()> {
-    let requests = Requests::new(&Metrics::default());
-    let client = connect::from_kubeconfig(options.kubeconfig.as_deref(), &requests).await?;
+    let client = client(options).await?;
     lease::await_vacant(&client, &options.namespace).await?;
     let withdrawal = Withdrawal { manager: options.manager_name.clone(), now: Timestamp::now() };
     let kinds: [(bool, ApiResource, Rule); _] = [

@@ -102,6 +102,10 @@ pub(crate) enum Command {
         /// Remove the statuses and finalizers of uninstalled controllers and agents, then exit
         #[arg(long)]
         cleanup: bool,
+        /// With --cleanup: first stop the chart's Deployment NAME-controllers, and have its DaemonSet NAME-agent clean
+        /// the nodes
+        #[arg(long, value_name = "NAMESPACE/NAME", requires = "cleanup")]
+        release: Option<String>,
     },
     /// Manage API servers: list and remove them, take and restore snapshots, recover from a lost majority
     #[command(subcommand, mut_subcommand("list", with_output))]

@@ -123,10 +123,13 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Tunnel(options) => litek8s_node_agent::tunnel::run(options, shutdown).await,
             Command::Witness(options) => servers::witness::run(options, shutdown).await,
             Command::Lb(options) => litek8s_lb::run(options, shutdown).await,
+            Command::Controllers { options, policy, release: Some(release), .. } => {
+                litek8s_controllers::uninstall(options, policy, release, shutdown).await
+            }
             Command::Controllers { options, policy, cleanup: true, .. } => {
                 litek8s_controllers::cleanup(options, policy, shutdown).await
             }
-            Command::Controllers { options, policy, election, cleanup: false } => {
+            Command::Controllers { options, policy, election, cleanup: false, .. } => {
                 litek8s_controllers::Builder::replica(options, election).policy(policy).run(shutdown).await
             }
             Command::Server(Server::List(list)) => {

@@ -85,6 +85,16 @@ true
 {{- end -}}
 {{- end }}
 
+{{/*
+Not empty if `helm uninstall` has to stop the controllers and clean the nodes. Empty without a cluster to ask:
+`helm template | kubectl apply` would run that hook at the installation.
+*/}}
+{{- define "litek8s.cleansNodes" -}}
+{{- if and (not .Values.agent.cleanup) (lookup "v1" "Namespace" "" "kube-system") -}}
+true
+{{- end -}}
+{{- end }}
+
 {{- define "litek8s.controllerReplicas" -}}
 {{- if .Values.agent.cleanup -}}
 0

@@ -31,7 +31,7 @@ rules:
     resources: [events]
     verbs: [create]
   {{- if .Values.gateways.enabled }}
-  # Only while a VipGateway selects clients: the node's own pods, and the Services of the API and of DNS.
+  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
   - apiGroups: [""]
     resources: [pods, services]
     verbs: [list, watch]

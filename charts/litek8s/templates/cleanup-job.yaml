@@ -1,6 +1,8 @@
-{{- if and .Values.agent.cleanup (not (include "litek8s.hasBuiltInControllers" .)) }}
+{{- $cleansNodes := not (empty (include "litek8s.cleansNodes" .)) }}
+{{- $withdraws := not (include "litek8s.hasBuiltInControllers" .) }}
+{{- if or $cleansNodes (and .Values.agent.cleanup $withdraws) }}
 {{- $labels := include "litek8s.labels" (dict "root" . "component" "cleanup") }}
-# Runs after the agents have cleaned up, before the release is deleted: removes statuses and finalizers.
+# Runs before the release is deleted. Once the agents have cleaned up, it removes statuses and finalizers.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -11,8 +13,9 @@ metadata:
   annotations:
     helm.sh/hook: pre-delete
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
-  backoffLimit: 2
+  backoffLimit: {{ ternary 0 2 $cleansNodes }}
   template:
     metadata:
       labels:
@@ -26,7 +29,7 @@ spec:
       {{- end }}
     spec:
       restartPolicy: Never
-      serviceAccountName: {{ include "litek8s.fullname" . }}-controllers
+      serviceAccountName: {{ include "litek8s.fullname" . }}-{{ ternary "cleanup" "controllers" $cleansNodes }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
@@ -60,14 +63,17 @@ spec:
           args:
             - controllers
             - --cleanup
+            {{- if $cleansNodes }}
+            - --release={{ .Release.Namespace }}/{{ include "litek8s.fullname" . }}
+            {{- end }}
             - --log={{ include "litek8s.logFilter" . }}
             - --log-format={{ .Values.log.format }}
             - --namespace={{ include "litek8s.leaseNamespace" . }}
             - --manager-name={{ .Values.managerName }}
-            - --vips={{ .Values.vip.enabled }}
-            - --gateways={{ .Values.gateways.enabled }}
+            - --vips={{ and $withdraws .Values.vip.enabled }}
+            - --gateways={{ and $withdraws .Values.gateways.enabled }}
             - --mesh={{ .Values.mesh.enabled }}
-            - --policy={{ include "litek8s.enforcesPolicy" . | default "false" }}
+            - --policy={{ and $withdraws (include "litek8s.enforcesPolicy" .) | default "false" }}
           {{- with include "litek8s.apiServerEnv" . }}
           env:
             {{- . | nindent 12 }}

@@ -99,9 +99,9 @@ rules:
     verbs: [patch]
   {{- end }}
   {{- if $gateways }}
-  # Whether the node of a gateway's pod is dead or cut off.
+  # Whether the node of a gateway's pod is dead or cut off, and whether its clients' namespaces exist.
   - apiGroups: [""]
-    resources: [nodes]
+    resources: [nodes, namespaces]
     verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [viproutes]
@@ -163,6 +163,11 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
+  {{- if include "litek8s.cleansNodes" . }}
+  - kind: ServiceAccount
+    name: {{ include "litek8s.fullname" . }}-cleanup
+    namespace: {{ .Release.Namespace }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -196,3 +201,8 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
+  {{- if include "litek8s.cleansNodes" . }}
+  - kind: ServiceAccount
+    name: {{ include "litek8s.fullname" . }}-cleanup
+    namespace: {{ .Release.Namespace }}
+  {{- end }}

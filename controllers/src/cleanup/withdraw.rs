@@ -137,7 +137,7 @@ fn status_patch(object: &Value, status: Value) -> Value {
     patch
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
@@ -145,7 +145,7 @@ fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
     items(&object["status"]["conditions"])
 }
 
-fn find<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+pub(super) fn find<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     conditions(object).find(|condition| condition["type"] == kind)
 }
 
