@@ -36,6 +36,7 @@ mod standing;
 mod state;
 
 mod attachment;
+mod bypass;
 mod diagnostics;
 mod fitness;
 mod metrics;
@@ -151,7 +152,10 @@ impl Vips {
         let drains = last.iter().flat_map(|last| last.drains.clone());
         let (handover, tasks) = handover::Handover::open(exclusive.map(|one| one.vip.clone()), drains)?;
         inputs.extend(tasks);
+        let (bypass, probes) = bypass::BypassCheck::new(client.clone());
+        inputs.extend((context.mode == Mode::BesideKubelet).then(|| probes.boxed()));
         let owner = Owner {
+            bypass,
             handover,
             coexistence: coexistence::Coexistence::open()?,
             bgp: bgp::Bgp::new(peers, &context.metrics),
@@ -256,6 +260,7 @@ impl Component for Vips {
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
         cleanup::remove(kernel, &options.state_dir).await?;
         filters::remove()?;
+        bypass::remove().await?;
         handover::remove().await?;
         coexistence::remove().await?;
         Ok(egress::forget(&options.state_dir)?)

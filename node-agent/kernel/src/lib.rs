@@ -36,6 +36,7 @@ mod nft;
 mod packet;
 
 mod api_vip;
+mod bypass;
 mod kernel;
 mod monitor;
 mod observe;
@@ -46,6 +47,7 @@ mod tun;
 
 pub use api_vip::{ApiVip, ApiVipLink, ApiVipLocation};
 pub use broadcast::{Broadcast, BroadcastSocket};
+pub use bypass::{BypassProbe, PodPath};
 pub use conntrack::{
     Connection, Conntrack, InboundConnection, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where,
     review_connections,

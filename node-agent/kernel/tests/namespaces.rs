@@ -9,6 +9,8 @@
 
 #[path = "namespaces/announce.rs"]
 mod announce;
+#[path = "namespaces/bypass.rs"]
+mod bypass;
 #[path = "namespaces/changes.rs"]
 mod changes;
 #[path = "namespaces/gateways.rs"]

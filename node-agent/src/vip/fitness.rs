@@ -40,6 +40,8 @@ pub(crate) struct Node<'a> {
     pub(crate) rules: &'a [ForeignRule],
     /// Whether another program keeps reverting the agent's changes.
     pub(crate) undone: bool,
+    /// That its pod network forwards past nftables.
+    pub(crate) bypass: Option<&'a Finding>,
 }
 
 /// The annotations that report the findings.
@@ -50,7 +52,8 @@ pub(crate) fn says(node: &Node<'_>) -> Says {
         .filter_map(|(&network, &interface)| Some((network, unserved(node, network, interface)?)))
         .take(MOST)
         .collect();
-    let findings: BTreeSet<Finding> = findings(node).into_iter().take(MOST).collect();
+    let findings: BTreeSet<Finding> =
+        node.bypass.cloned().into_iter().chain(findings(node)).take(MOST).collect();
     let attachments = BTreeMap::from_iter(node.attachments.iter().take(MOST));
     let text = |value: serde_json::Result<String>| value.unwrap_or_default();
     Says::from([
@@ -195,6 +198,7 @@ mod tests {
             refused: undone.then_some("not supported"),
             rules,
             undone,
+            bypass: None,
         });
         (said[names::ANNOTATION_NETWORKS].clone(), said[names::ANNOTATION_FINDINGS].clone())
     }
@@ -271,6 +275,7 @@ mod tests {
                 refused: None,
                 rules: &[],
                 undone: false,
+                bypass: None,
             });
             let found = said[names::ANNOTATION_NETWORKS].contains("RpFilterStrict");
             assert_eq!(found, excluded, "{rp_filter} {address} {network} {source}");

@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client_gateways::{ClientGateways, Reports};
 use crate::vip::bgp::Bgp;
+use crate::vip::bypass::BypassCheck;
 use crate::vip::coexistence::Coexistence;
 use crate::vip::contest::Contests;
 use crate::vip::detect::{Ours, Questions};
@@ -116,6 +117,7 @@ pub(crate) struct Owner {
     /// The last known state, in force until the API objects are known.
     pub(crate) last: Option<Saved>,
     pub(crate) filters: FilterState,
+    pub(crate) bypass: BypassCheck,
     pub(crate) memory: Memory,
 }
 
@@ -276,6 +278,7 @@ impl Owner {
                 }
                 () = self.filters.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
                 () = self.coexistence.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
+                () = self.bypass.changed() => due = sooner(due, SETTLE_MOVES),
                 () = self.memory.forgetting.done() => self.forget(&[]),
             }
         }

@@ -148,7 +148,9 @@ impl Owner {
             self.report(&plan, &unusable);
             let holds = self.index.addresses().next().is_some() || self.index.leaving().next().is_some();
             self.holds.send_if_modified(|before| std::mem::replace(before, holds) != holds);
-            self.say(&facts, &plan, &observed);
+            if self.bypass.update(&facts, !known.client_gateways.gateways.is_empty()) {
+                self.say(&facts, &plan, &observed);
+            }
             self.synced.cancel();
             self.last = None;
         }
@@ -329,6 +331,7 @@ impl Owner {
 
     /// Updates the Lease's annotations about networks and gateways, and logs the gateways' problems when they changed.
     fn say(&self, facts: &Facts, plan: &Plan, observed: &Observed) {
+        let bypass = self.bypass.finding();
         let node = fitness::Node {
             networks: &self.index.interfaces(),
             routed: &self.index.routed(),
@@ -339,6 +342,7 @@ impl Owner {
             refused: self.coexistence.failure.as_deref(),
             rules: &self.memory.conflicts,
             undone: self.memory.undone >= UNDONE,
+            bypass: bypass.as_ref(),
         };
         let mut says = fitness::says(&node);
         let said =
