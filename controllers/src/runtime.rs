@@ -10,6 +10,7 @@
 mod watches;
 
 mod agents;
+pub(crate) mod bypass;
 pub(crate) mod liveness;
 pub(crate) mod outage;
 mod pods;

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kube::ResourceExt;
 use litek8s_client::Selector;
 use litek8s_crds::extended::VipGateway;
@@ -16,6 +16,7 @@ pub(crate) struct Caches {
     gateways: Cache<VipGateway>,
     pods: Cache<Pod>,
     nodes: Cache<Node>,
+    namespaces: Cache<Namespace>,
     routes: Cache<VipRoute>,
     agents: AgentLeases,
     pub(super) trigger: Trigger,
@@ -36,6 +37,7 @@ impl Caches {
                 Change::Applied { old, new } if old.map(Outage::of_node) == Some(Outage::of_node(new)) => {}
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_nodes.fire(),
             }),
+            namespaces: watches.subscribe(Selector::all(), trigger.on_change()),
             routes: watches.subscribe(Selector::all(), trigger.on_change()),
             agents: AgentLeases::subscribe(watches, agents, move |change, is_news| {
                 let report_differs = match change {
@@ -69,6 +71,9 @@ impl Caches {
             routes: self.routes.all(),
             says: self.agents.cache.all().iter().filter_map(|lease| report(lease)).collect(),
             nodes: self.nodes.all().iter().map(|node| node.name_any()).collect(),
+            // No route waits for these: the role of an earlier release's chart may not list them.
+            namespaces: (self.namespaces.is_synced())
+                .then(|| self.namespaces.all().iter().map(|one| one.name_any()).collect()),
             leases,
             outages,
         };

@@ -1,6 +1,6 @@
 //! What holds for the clients of a gateway, from the agents' reports. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use litek8s_crds::extended::{ClientsOnNode, GatewayOnNode, VipGatewaySpec};
 
@@ -14,6 +14,12 @@ pub(super) struct Details {
     pub(super) specs: BTreeMap<String, VipGatewaySpec>,
     /// By node and gateway. A node without an agent has an empty entry.
     pub(super) reports: BTreeMap<String, BTreeMap<String, GatewayOnNode>>,
+    /// The pods whose condition `Ready` is False, as `namespace/name`.
+    pub(super) unready: BTreeSet<String>,
+    /// Those that exist; `None` until they are listed.
+    pub(super) namespaces: Option<BTreeSet<String>>,
+    /// Present if some node's pod network forwards past all gateways.
+    pub(super) bypassed: Option<Verdict>,
 }
 
 impl Details {
@@ -51,7 +57,9 @@ impl Details {
             "the selected pods ({}) reach the destination through the gateway only",
             self.count(gateway)
         );
-        Some(if !bypassed.is_empty() {
+        Some(if let Some(verdict) = &self.bypassed {
+            verdict.clone()
+        } else if !bypassed.is_empty() {
             Verdict::new(false, "Bypassed", few(&bypassed))
         } else if !outdated.is_empty() {
             let message = format!("the agents of {} ignore spec.clients; upgrade them", few(&outdated));
@@ -78,6 +86,16 @@ impl Details {
     pub(super) fn degraded(&self, facts: &Facts, gateway: &GatewayFact) -> Option<Verdict> {
         let spec = self.specs.get(&gateway.name)?;
         let clients = spec.clients.as_ref()?;
+        let mut missing = clients.namespaces.clone();
+        missing.retain(|name| self.namespaces.as_ref().is_some_and(|all| !all.contains(name)));
+        if !missing.is_empty() {
+            let message = format!(
+                "spec.clients names namespaces that do not exist ({}), so the pods that were meant may leave \
+                 directly; correct the names, or create them",
+                few(&missing)
+            );
+            return Some(Verdict::new(true, "NamespaceMissing", message));
+        }
         let own = facts.pods.iter().find(|pod| {
             spec.is_gateway_pod(&pod.namespace, &pod.labels) && clients.selects(&pod.namespace, &pod.labels)
         });
@@ -123,8 +141,8 @@ mod tests {
             (json!({"g": {"clients": {"generation": 2, "bypass": "why"}}}), false, "Bypassed"),
         ] {
             let reports = from_value(json!({"n1": good, "n2": report})).unwrap();
-            let verdict =
-                Details { specs: from_value(json!({"g": spec})).unwrap(), reports }.enforced("g", 2).unwrap();
+            let specs = from_value(json!({"g": spec})).unwrap();
+            let verdict = Details { specs, reports, ..Details::default() }.enforced("g", 2).unwrap();
             assert_eq!((verdict.good, &*verdict.reason), (holds, reason));
             assert!(holds || verdict.message.contains("n2"), "{verdict}");
         }

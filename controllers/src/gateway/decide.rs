@@ -72,6 +72,11 @@ pub(super) fn decide_with(
             }
         }
         let mut report = report(facts, failover, gateway, &judged, &terms, &pods);
+        if let Some(bypassed) = details.bypassed.as_ref().filter(|_| report.accepted.good) {
+            report.ready = bypassed.clone();
+        } else if let Some(unready) = unready(&pods.leading, details).filter(|_| report.ready.good) {
+            report.ready = unready;
+        }
         if let Some(degraded) = details.degraded(facts, gateway).filter(|_| !report.degraded.good) {
             report.degraded = degraded;
         }
@@ -81,7 +86,7 @@ pub(super) fn decide_with(
             decision.said.extend(before.map(|before| (gateway.uid.clone(), before.clone())));
         } else {
             // A gateway that works from the start needs no Event.
-            let news = before.is_some() || pods.leading.is_empty();
+            let news = before.is_some() || pods.leading.is_empty() || details.bypassed.is_some();
             if news && before != Some(&report.ready.reason) {
                 decision.notes.push(note(gateway, &report));
             }
@@ -326,6 +331,17 @@ fn outage(pods: &[Leading<'_>], failover: &Failover) -> Option<Verdict> {
     Some(Verdict::new(false, nodes.values().min()?.reason(), message))
 }
 
+/// The condition `Ready` of a gateway whose pods all fail their readiness probes, as when a tunnel is down.
+fn unready(pods: &[Leading<'_>], details: &Details) -> Option<Verdict> {
+    let names = Vec::from_iter(pods.iter().map(|one| format!("{}/{}", one.pod.namespace, one.pod.name)));
+    let message =
+        format!("none of its pods is ready, so its destination may be out of reach: {}", few(&names));
+    names
+        .iter()
+        .all(|name| details.unready.contains(name))
+        .then(|| Verdict::new(false, "NoReadyPod", message))
+}
+
 /// The message of a gateway without a pod that carries its traffic.
 fn no_pod(waiting: &[Leading<'_>]) -> String {
     let closed = "its destination is unreachable on every node";
@@ -364,9 +380,11 @@ fn shadow(gateway: &GatewayFact, own: &Terms, all: &BTreeMap<&str, Terms>) -> Op
 }
 
 fn note(gateway: &GatewayFact, report: &GatewayReport) -> Note {
+    let is_open = ["NoReadyPod", names::REASON_NETFILTER_BYPASSED, names::REASON_NETFILTER_UNCONFIRMED]
+        .contains(&report.ready.reason.as_str());
     let kind = match (report.ready.good, report.accepted.good) {
         (true, _) => NoteKind::GatewayReady,
-        (false, true) if report.ready.is_unknown() => NoteKind::GatewayDegraded,
+        (false, true) if report.ready.is_unknown() || is_open => NoteKind::GatewayDegraded,
         (false, true) => NoteKind::GatewayClosed,
         (false, false) => NoteKind::GatewayRefused,
     };

@@ -1,6 +1,6 @@
 //! Converts API objects into the facts that a gateway decision is based on. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -11,6 +11,7 @@ use litek8s_crds::{VipRoute, names};
 use super::clients::Details;
 use super::facts::{AgentFact, Facts, GatewayFact, PodFact, RouteFact};
 use crate::cidr;
+use crate::runtime::bypass::Bypasses;
 use crate::runtime::liveness::LeaseFact;
 use crate::runtime::outage::Outages;
 
@@ -22,6 +23,7 @@ pub(crate) struct Objects {
     pub(crate) routes: Vec<Arc<VipRoute>>,
     pub(crate) says: BTreeMap<String, String>,
     pub(crate) nodes: Vec<String>,
+    pub(crate) namespaces: Option<BTreeSet<String>>,
     pub(crate) leases: Vec<LeaseFact>,
     pub(crate) outages: Outages,
 }
@@ -54,7 +56,16 @@ pub(crate) fn facts(objects: &Objects, manager: &str) -> Facts {
 
 pub(super) fn details(objects: &Objects) -> Details {
     let report = |node: &String| serde_json::from_str(objects.says.get(node)?).ok();
+    let unready = objects.pods.iter().filter(|pod| {
+        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "False")
+    });
     Details {
+        unready: unready
+            .map(|pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any()))
+            .collect(),
+        namespaces: objects.namespaces.clone(),
+        bypassed: Bypasses::of(&objects.leases).verdict(|node| objects.nodes.iter().any(|one| one == node)),
         specs: objects.gateways.iter().map(|gateway| (gateway.name_any(), gateway.spec.clone())).collect(),
         reports: objects.nodes.iter().map(|node| (node.clone(), report(node).unwrap_or_default())).collect(),
     }

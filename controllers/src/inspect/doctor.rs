@@ -186,7 +186,8 @@ impl VipDiagnosis {
                 self.find(true, object, &network.ready.reason, &network.ready.message);
                 continue;
             }
-            if network.degraded.good {
+            // The findings behind that reason are reported with their nodes.
+            if network.degraded.good && network.degraded.reason != "VipsImpaired" {
                 let unserved = snapshot.unserved(&network.name);
                 self.find_sum(&object, &network.degraded, unserved.iter().map(|why| why.reason.as_str()));
             }

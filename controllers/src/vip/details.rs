@@ -18,6 +18,7 @@ use super::guard::KubeletGuards;
 use super::membership::{Exclusion, Membership};
 use super::sharing::{Sharing, Terms};
 use crate::cidr;
+use crate::runtime::bypass::Bypasses;
 
 /// What is known besides the facts. The default knows nothing, and nothing is concluded from it.
 #[derive(Debug, Clone, Default)]
@@ -38,6 +39,7 @@ pub(crate) struct Details {
     /// The settings of the VipNetworks that are advertised by BGP.
     pub(crate) bgp: BTreeMap<String, BgpAdvertisement>,
     pub(crate) guards: KubeletGuards,
+    pub(crate) bypasses: Bypasses,
     pub(crate) failover: Failover,
     /// By VipNetwork.
     pub(crate) memberships: BTreeMap<String, Membership>,
@@ -89,6 +91,7 @@ impl Details {
                 .filter_map(|network| Some((network.name_any(), network.spec.pool_name.clone()?)))
                 .collect(),
             sharing: sharing(objects),
+            bypasses: Bypasses::of(&objects.leases),
             guards: KubeletGuards::of(objects),
             memberships: (objects.networks.iter())
                 .map(|network| (network.name_any(), Membership::of(network, objects, &failover.outages)))

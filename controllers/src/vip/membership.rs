@@ -21,6 +21,10 @@ use crate::cidr;
 use crate::runtime::liveness::LeaseFact;
 use crate::runtime::outage::Outages;
 
+/// The reasons of the findings with which the hosts of a network may be unable to use a node's VIPs.
+const OBSTACLES: [&str; 5] =
+    ["ForwardingOff", "GatewayUnreachable", "NetworkTooWide", "WrongInterface", "WrongNetwork"];
+
 /// Why a node gets no VIP of a network that selects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exclusion {
@@ -50,6 +54,8 @@ pub(crate) struct Membership {
     pub(crate) not_forwarding: BTreeSet<String>,
     /// By node, the findings that only follow from its being on another network.
     pub(crate) explained: BTreeMap<String, Vec<Finding>>,
+    /// By live node, its first finding of the [`OBSTACLES`].
+    pub(crate) obstacles: BTreeMap<String, String>,
     /// The live nodes with an address in the network, by the hardware address of the router that answers them.
     pub(crate) by_router: BTreeMap<[u8; 6], Vec<String>>,
 }
@@ -99,6 +105,9 @@ impl Membership {
             }
             if exclusion == Some(Exclusion::OtherNetwork) {
                 this.explained.insert(node.clone(), report.findings);
+            } else if !outages.contains_key(node) {
+                let found = report.findings.into_iter().find(|one| OBSTACLES.contains(&one.reason.as_str()));
+                this.obstacles.extend(found.map(|found| (node.clone(), found.message)));
             }
         }
         this

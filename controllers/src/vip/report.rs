@@ -198,6 +198,9 @@ fn degraded(network: &NetworkFact, facts: &Facts, details: &Details) -> Verdict 
     let (unserved, conflicts) = (listed(unserved.collect()), listed(conflicts.collect()));
     match (unserved, conflicts) {
         (None, None) => {
+            if let Some(obstacles) = obstacles(network, facts, details) {
+                return Verdict::new(true, "VipsImpaired", obstacles);
+            }
             let others =
                 facts.nodes.iter().filter(|node| exclusion(&node.name) == Some(Exclusion::OtherNetwork));
             let message = match listed(others.map(|node| node.name.clone()).collect()) {
@@ -212,6 +215,15 @@ fn degraded(network: &NetworkFact, facts: &Facts, details: &Details) -> Verdict 
             Verdict::new(true, "NodesCannotServe", format!("{nodes}; address conflicts: {addresses}"))
         }
     }
+}
+
+/// What the nodes that hold VIPs of a network find wrong with their links to it.
+fn obstacles(network: &NetworkFact, facts: &Facts, details: &Details) -> Option<String> {
+    let holds = |node: &str| {
+        facts.addresses.iter().any(|one| one.spec.network == network.name && one.spec.node == node)
+    };
+    let all = details.memberships.get(&network.name)?.obstacles.iter();
+    listed(all.filter(|(node, _)| holds(node)).map(|(node, why)| format!("{node}: {why}")).collect())
 }
 
 fn listed(mut all: Vec<String>) -> Option<String> {
@@ -272,6 +284,7 @@ fn service(table: &Table<'_>, groups: &[&Table<'_>], allocator: &Allocator<'_>) 
     });
     let refused: Vec<String> = refused.collect();
     let outages = || seats().filter_map(|seat| Some((seat, outage(seat, allocator)?)));
+    let has_pod_on = |node: &str| table.fact.endpoints.iter().any(|one| one.node.as_deref() == Some(node));
     let mut verdict = if total == 0 {
         let message = "the Service lists no address in externalIPs";
         Verdict::new(false, "NoAddresses", message)
@@ -282,6 +295,10 @@ fn service(table: &Table<'_>, groups: &[&Table<'_>], allocator: &Allocator<'_>) 
         let each =
             outages().map(|(seat, (outage, node))| format!("{}: {}", seat.text, outage.describe(node)));
         Verdict::new(false, worst.reason(), few(&each.collect::<Vec<_>>()))
+    } else if table.fact.egress
+        && let Some(bypassed) = allocator.details.bypasses.verdict(has_pod_on)
+    {
+        bypassed
     } else if ready < total {
         // A running count would cost a write of the status for each address.
         let message = format!("{total}/{total} placed, not all in place on their nodes yet");
@@ -427,6 +444,18 @@ mod tests {
         assert_eq!(said(&facts).2, format!("b: no carrier; address conflicts: {told}"));
         facts.nodes[1].mute = Some("its agent is silent".into());
         assert_eq!(said(&facts).2, told, "what a node said last is not said for ever");
+    }
+
+    #[test]
+    fn an_obstacle_degrades_a_network_only_on_a_node_with_its_vip() {
+        let (mut facts, mut details) = (super::super::fixture::facts(), Details::default());
+        details.memberships.entry("public".into()).or_default().obstacles.insert("a".into(), "why".into());
+        assert_eq!(degraded(&facts.networks[0], &facts, &details).reason, "Served");
+        facts.addresses.push(super::super::fixture::address("web", 1, "203.0.113.10", "a"));
+        assert_eq!(
+            degraded(&facts.networks[0], &facts, &details),
+            Verdict::new(true, "VipsImpaired", "a: why")
+        );
     }
 
     #[test]

@@ -353,3 +353,16 @@ fn a_cut_off_node_keeps_its_route_if_the_others_can_avoid_it() {
     assert_eq!(step(&mut facts, 9_000, None, true), "PodsReady +1 -0");
     assert_eq!(step(&mut facts, 9_030, None, true), "PodsReady +1 -1", "its pod has not become ready");
 }
+
+#[test]
+fn a_gateway_that_is_bypassed_or_has_no_ready_pod_says_so_and_keeps_its_route() {
+    let facts = facts(vec![PodFact { ready: false, ..pod("a", "10.42.0.5") }]);
+    let unready = Details { unready: ["edge/a".to_owned()].into(), ..Details::default() };
+    let bypassed =
+        Details { bypassed: Some(Verdict::new(false, "NetfilterBypassed", "")), ..Details::default() };
+    for (details, reason) in [(unready, "NoReadyPod"), (bypassed, "NetfilterBypassed")] {
+        let decision = decide_with(&facts, &details, &Failover::default(), &BTreeMap::new());
+        let ready = &decision.reports[0].ready;
+        assert_eq!((ready.good, ready.reason.as_str(), made(&decision).len()), (false, reason, 1));
+    }
+}

@@ -45,6 +45,9 @@ pub(super) fn cure(reason: &str) -> &'static str {
             "`kubectl get endpointslices -o yaml`: an endpoint must be ready, and its nodeName that of a ready Node \
              that is not drained"
         }
+        "NoReadyPod" => {
+            "`kubectl describe` them; if a tunnel is down, check its keys, its endpoint and the account"
+        }
         "NodeCutOff" | "NodeDead" | "NodeSilent" => "see the finding about that node",
         "NodeFull" => "give the VipConfig a wider firewallMarkMask",
         "NodeLimit" => "raise the VipConfig's maxAddressCount, or run endpoints on more nodes",
@@ -69,7 +72,7 @@ pub(super) fn cure(reason: &str) -> &'static str {
 /// How much a finding of an agent matters. Those of later releases are warnings.
 pub(super) fn severity(reason: &str) -> Severity {
     match reason {
-        "GatewayUnreachable" | "WrongInterface" | "WrongNetwork" => Severity::Error,
+        "GatewayUnreachable" | "WrongInterface" | "WrongNetwork" | "NetfilterBypassed" => Severity::Error,
         _ => Severity::Warning,
     }
 }

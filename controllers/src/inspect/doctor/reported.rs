@@ -97,10 +97,12 @@ impl Snapshot {
         vec![finding.with_cure("give a VipNetwork the field bgp")]
     }
 
-    /// A gateway without a ready pod uses the others, and its conditions do not show that.
+    /// A gateway without a ready pod uses the others, and the conditions of controllers up to 0.2.0 do not show that.
     pub fn unready_gateway(&self, gateway: &VipGateway) -> Option<Finding> {
         let pods = self.gateway_pods(gateway);
-        if gateway.status.as_ref()?.pods == 0 || pods.is_empty() || pods.iter().copied().any(is_pod_ready) {
+        let status = gateway.status.as_ref()?;
+        let is_reported = status.conditions.iter().any(|condition| condition.reason == "NoReadyPod");
+        if is_reported || status.pods == 0 || pods.is_empty() || pods.iter().copied().any(is_pod_ready) {
             return None;
         }
         let message =

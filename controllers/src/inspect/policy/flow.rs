@@ -153,14 +153,19 @@ impl Flow {
                 .is_some_and(|network| network.contains(&destination))
                 && (is_chosen(gateway) || (gateway.spec.clients.is_none() && !is_refused && !is_own))
         };
-        let confining = default_route(snapshot, client);
+        let mut confining = default_route(snapshot, client);
         let usable = snapshot
             .gateways
             .iter()
             .filter(applies)
             .filter(|gateway| confining.is_none() || is_chosen(gateway));
-        let Some(gateway) = usable.min_by_key(|gateway| (!is_chosen(gateway), gateway.spec.routing_priority))
-        else {
+        let mut first = usable.min_by_key(|gateway| (!is_chosen(gateway), gateway.spec.routing_priority));
+        let excepts = |gateway: &VipGateway| gateway.spec.exceptions().any(|one| one.contains(&destination));
+        if first.is_some_and(excepts) && !self.asks_another_resolver() {
+            let for_all = snapshot.gateways.iter().filter(applies).filter(|gateway| !is_chosen(gateway));
+            (first, confining) = (for_all.min_by_key(|gateway| gateway.spec.routing_priority), None);
+        }
+        let Some(gateway) = first else {
             let only = |name: String| {
                 format!("the pod leaves only by VipGateway {name}, which is of the other family")
             };
