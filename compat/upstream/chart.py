@@ -16,6 +16,7 @@ import checks
 import gateway_clients
 import matrix
 import mesh_peers
+import uninstallation
 from handover import ipv6_network, open_connections
 from harness.programs import prepare_process
 from harness.upstream_cluster import Settings, UpstreamCluster
@@ -36,6 +37,7 @@ def beside_a_pod_network(release: Release) -> None:
         step(check, release)
     step(bgp.advertised, release)
     step(gateway_clients.default_route, release)
+    step(gateway_clients.ebpf_routing, release)
     step(checks.controllers_restart, release)
     step(shared_address, release)
     step(checks.upgrade, release, "policy.enabled=true")
@@ -59,6 +61,7 @@ def as_the_pod_network(release: Release) -> None:
     step(mesh_peers.laptop, release)
     step(checks.doctor, release)
     step(open_connections, release)
+    step(uninstallation.refused, release)
     step(checks.uninstall, release)
 
 

@@ -1,10 +1,12 @@
 """A gateway as the default route of chosen pods, beside a kubelet, kube-proxy and another program's cluster DNS."""
 
 import socket
+import sys
 from functools import partial
 
-from harness.client import condition
+from harness.client import Json, condition
 from harness.hosts import inside
+from harness.programs import ROOT, run
 from harness.traffic import MIRROR_PORT, TYPE_A, await_answer, expect_closed, mirror, name_server
 from harness.upstream_cluster import CLIENT, address_of
 from harness.waiting import eventually, expect
@@ -36,6 +38,11 @@ def await_name(pod: Pod, name: str, address: str) -> None:
     eventually(f"{name} to be {address} for {pod.name}", ask)
 
 
+def hook(command: str) -> Json:
+    """A `postStart` hook that ends when the command succeeds. A kubelet reports no address before that."""
+    return {"postStart": {"exec": {"command": ["sh", "-c", f"until {command}; do sleep 0.2; done"]}}}
+
+
 def default_route(release: Release) -> None:
     """Clients that send from their first moment reach the outside, and its names, through the gateway only."""
     cluster, web, path = release.cluster, release.await_pod("web-node-1"), f"{VIPS}/vipgateways/exit"
@@ -62,14 +69,17 @@ def default_route(release: Release) -> None:
         await_name(web, "public.example", dns.address)
         chatter = f"ping -q -i 0.05 {FAR} & nslookup -type=a secret.example {CLUSTER_DNS} &"
         for node in cluster.nodes:
-            release.create_pod(f"confined-{node}", node, {"app": "confined"}, before=chatter)
+            lifecycle = hook(f"ping -c 1 -W 1 {FAR}")
+            release.create_pod(f"confined-{node}", node, {"app": "confined"}, before=chatter, lifecycle=lifecycle)
         clients = [release.await_pod(f"confined-{node}") for node in cluster.nodes]
+        release.create_pod("unrelated", "node-1", {}, lifecycle=hook(f"ping -c 1 -W 1 {CLIENT}"))
         for pod in clients:
             await_answer(pod.network, FAR, "exit")
             await_answer(pod.network, web.address, web.name)
             await_name(pod, "secret.example", FAR)
             await_name(pod, "web.default.svc.cluster.local", dns.address)
             await_name(pod, "vipgateway.cluster.local", "127.0.0.1")
+        release.await_pod("unrelated")
         expect(b"secret" not in forwarded, forwarded)
     ports = [{"port": 80, "nodePort": 30053}]
     release.expose("confined", "confined", {"type": "NodePort", "externalTrafficPolicy": "Local", "ports": ports})
@@ -81,7 +91,46 @@ def default_route(release: Release) -> None:
             await_answer(cluster.client.network, address_of(pod.node), CLIENT, port=30053, path="/cgi-bin/client")
         expect("packets 0 " in (seen := cluster.client.shell("nft list table ip leaks")), seen)
         await_answer(web.network, FAR, address_of(web.node), port=MIRROR_PORT)
-    for name in ["services/confined", *(f"pods/{pod.name}" for pod in clients)]:
+    for name in ["services/confined", "pods/unrelated", *(f"pods/{pod.name}" for pod in clients)]:
         cluster.delete(f"/api/v1/namespaces/default/{name}")
     cluster.delete("/api/v1/namespaces/kube-system/services/kube-dns")
     cluster.delete(path)
+
+
+def ebpf_routing(release: Release) -> None:
+    """While an eBPF program routes a pod past netfilter, neither a gateway nor required egress says that it holds."""
+    cluster, node = release.cluster, release.cluster.nodes["node-1"]
+    release.create_pod("routed", node.name, {"app": "routed"})
+    pod = release.await_pod("routed")
+    index = int(
+        run("nsenter", f"--net={pod.network}", "ip", "-o", "link", "show", "eth0").split("@if")[1].split(":")[0]
+    )
+    with inside(node.network):
+        link = socket.if_indextoname(index)
+    service, gateways = "/api/v1/namespaces/default/services/routed", f"{VIPS}/vipgateways"
+    claims = {
+        (service, "netwrangler.dev/VipsReady"): "Ready",
+        (f"{gateways}/chosen", "Enforced"): "AfterAgentStart",
+        (f"{gateways}/all", "Ready"): "NoPod",
+    }
+
+    def has_reason(path: str, kind: str, reason: str, text: str = "") -> None:
+        found = condition(cluster.get(path), kind)
+        expect(found.get("reason") == reason and text in found["message"], found)
+
+    release.expose("routed", "routed", labels={"netwrangler.dev/egress": "required"})
+    release.await_vips("routed")
+    node.shell(f"{sys.executable} -I {ROOT}/compat/harness/ebpf.py {link} eth0")
+    bypassed = partial(has_reason, reason="NetfilterBypassed", text="bpf.hostLegacyRouting=true")
+    eventually("the Service to say so", partial(bypassed, service, "netwrangler.dev/VipsReady"))
+    cluster.apply("netwrangler.dev/v1/VipGateway", "chosen", GATEWAY)
+    for_all = {**GATEWAY, "destinationCIDR": "172.29.0.0/16", "routeTable": 301}
+    del for_all["clients"]
+    cluster.apply("netwrangler.dev/v1/VipGateway", "all", for_all)
+    for claim in claims:
+        eventually(f"{claim} to say so", partial(bypassed, *claim))
+    node.shell(f"tc qdisc delete dev {link} clsact")
+    for claim, reason in claims.items():
+        eventually(f"{claim} to recover", partial(has_reason, *claim, reason))
+    for path in [*(path for path, _ in claims), "/api/v1/namespaces/default/pods/routed"]:
+        cluster.delete(path)

@@ -10,14 +10,17 @@
 //! selects clients, the component has no watch, socket or rule.
 
 mod dataplane;
+mod held;
 mod local;
 mod plan;
 mod report;
 mod routes;
 mod ruleset;
+mod starting;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -26,15 +29,17 @@ use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_dns::{Clients, DnsOptions, Forwarding};
 use litek8s_reachability::Reachability;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;
 use crate::client_gateways::{Admission, ClientGate, ClientGateways, Reports};
 use crate::component::{Component, Context, Mode};
 use dataplane::Dataplane;
-use local::{Attachments, Local, Watches};
+use held::Inquiries;
+use local::{Attachments, Local, LocalPod, Watches};
 use plan::{Host, Plan};
+use starting::Starting;
 
 const FILE: &str = "gateway-clients.json";
 /// The pause after a failure.
@@ -151,6 +156,8 @@ impl GatewayClients {
     ) -> anyhow::Result<()> {
         let (mut watches, mut local) = (Watches::new(&self.client), saved.borrow().clone());
         let mut waiting: Vec<Admission> = Vec::new();
+        let (mut starting, mut inquiries) = (Starting::default(), Inquiries::default());
+        let mut identified = BTreeSet::new();
         loop {
             // A pod that is taken before the other inputs is not ahead of them.
             waiting.extend(std::iter::from_fn(|| self.admissions.try_recv().ok()));
@@ -164,7 +171,8 @@ impl GatewayClients {
                 watches.update(&mut local, attached);
             }
             // Beside a kubelet, the first gateway would otherwise stop all pods until they are listed.
-            if let Some(attached) = attached.filter(|_| local.is_known() || !self.host.beside_kubelet) {
+            if let Some(mut attached) = attached.filter(|_| local.is_known() || !self.host.beside_kubelet) {
+                attached.extend(starting.update(&known, &local.pods, Instant::now()));
                 let observed = dataplane.observe(&known, &self.host.name).await?;
                 let reachability = self.reachability.borrow_and_update().clone();
                 let plan = Plan::new(&self.host, &known, &local, &attached, &observed, &reachability);
@@ -173,14 +181,26 @@ impl GatewayClients {
                 if failures.any() {
                     pause = RETRY_INTERVAL;
                 }
-                let reports = report::reports(&plan, &failures);
+                identified.clone_from(&plan.identified);
+                let mut reports = report::reports(&plan, &failures);
+                for clients in reports.values_mut().filter_map(|report| report.clients.as_mut()) {
+                    clients.impaired =
+                        clients.impaired.take().or_else(|| starting.impairment(Instant::now()));
+                }
                 self.reports.send_if_modified(|before| std::mem::replace(before, reports) != *before);
                 saved.send_if_modified(|before| std::mem::replace(before, local.clone()) != *before);
                 for (_, done) in waiting.drain(..) {
                     let _ = done.send(failures.ruleset.clone().map_or(Ok(()), Err));
                 }
             }
+            let may_hold = self.host.beside_kubelet && local.pods.values().any(LocalPod::is_starting);
+            if !may_hold {
+                inquiries = Inquiries::default();
+            }
             tokio::select! {
+                evidence = inquiries.next(&self.client, &identified, starting.client_addresses()), if may_hold => {
+                    starting.conclude(&known, &evidence, Instant::now());
+                }
                 Some(admission) = self.admissions.recv() => waiting.push(admission),
                 Ok(()) = self.gateways.changed() => {}
                 Ok(()) = self.attachments.changed() => {}

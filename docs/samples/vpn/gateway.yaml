@@ -1,6 +1,6 @@
 # The pods of the namespace media with the label egress=vpn use a WireGuard provider, or nothing. Apply this file, then:
-#   kubectl -n vpn create secret generic wireguard --from-file=wg0.conf --from-literal=addresses=10.64.0.2/32
-# wg0.conf is the provider's file without the lines Address and DNS, whose values are `addresses` and `nameServers`.
+#   kubectl -n vpn create secret generic wireguard --from-file=wg0.conf=FILE
+# FILE is the provider's file for wg-quick, unchanged. Its commands (PostUp and the like) are not run.
 apiVersion: netwrangler.dev/v1
 kind: VipGateway
 metadata: {name: vpn}
@@ -15,7 +15,8 @@ spec:
     namespaces: [media]
     podSelector:
       matchLabels: {egress: vpn}
-    nameServers: [10.64.0.1]
+    nameServers: [10.64.0.1] # the file's DNS
+    except: [] # reached directly, such as a NAS: 192.168.1.20/32
 ---
 apiVersion: v1
 kind: Namespace
@@ -43,18 +44,26 @@ spec:
           volumeMounts:
             - {name: wireguard, mountPath: /etc/wireguard}
           readinessProbe:
-            exec: {command: [test, -e, /tmp/ready]}
+            exec:
+              command: [sh, -c, 'test "$(cat /tmp/up-until)" -gt "$(date +%s)" || ! echo "the provider does not answer"']
             periodSeconds: 2
+            timeoutSeconds: 5
           command: [sh, -ec]
           args:
             - |
               command -v wg || apk add --no-cache nftables wireguard-go wireguard-tools-wg
+              # Without byte order marks, Windows' line ends, spaces, comments, quotes and empty values.
+              lines() { tr '\r' '\n' </etc/wireguard/wg0.conf | tr -cd '!-~\n' | sed 's/[#;].*//; s/"//g; /^[^=]*=$/d'; }
+              values() { lines | grep -i "^$1=" | cut -d= -f2 | tr , '\n'; }
+              [ "$(values Address)" ] || { echo 'wg0.conf has no line Address'; exit 1; }
+              mtu=$( (values MTU; echo 1320) | grep '^[1-9]' | sort -n | head -n 1)
+              echo "nameServers should be among:" $(values DNS)
               # Forward into the tunnel only. What this pod masquerades on eth0, its node takes for the pod's own traffic.
               nft 'flush ruleset; table inet tunnel {
                 chain input { type filter hook input priority 0; iifname wg0 drop; }
                 chain forward {
                   type filter hook forward priority 0; policy drop
-                  tcp flags syn tcp option maxseg size set 1260
+                  tcp flags syn tcp option maxseg size set '$((mtu - 60))'
                   oifname wg0 accept
                   iifname wg0 ct state established,related accept
                 }
@@ -62,14 +71,22 @@ spec:
               }'
               ip link delete wg0 2>/dev/null || true
               ip link add wg0 type wireguard || wireguard-go wg0
-              wg setconf wg0 /etc/wireguard/wg0.conf
-              ip link set wg0 mtu 1320 up
-              for address in $(tr , ' ' </etc/wireguard/addresses); do
-                case $address in *:*) family=6 ;; *) family=4 ;; esac
-                ip address add $address dev wg0
-                ip -$family route add default dev wg0 table 100
+              lines | grep -viE '^(Address|DNS|MTU|Table|SaveConfig|(Pre|Post)(Up|Down)|(In|Ex)cludedApplications)=' |
+                wg setconf wg0 /dev/stdin
+              ip link set wg0 mtu $mtu up
+              for address in $(values Address); do
+                case $address in *:*) family=6 nobody=100::1 ;; *) family=4 nobody=192.0.2.0 ;; esac
+                ip address add ${address%/*} dev wg0 || continue # the node may have no IPv6
+                ip -$family route replace default dev wg0 table 100
                 ip -$family rule list | grep -q 'iif eth0' || ip -$family rule add iif eth0 table 100
                 echo 1 >/proc/sys/net/ipv$family/conf/all/forwarding
+                ip -$family route replace $nobody dev wg0
+                while :; do ping -q -i 5 $nobody >/dev/null 2>&1 || sleep 5; done &
               done
-              touch /tmp/ready
-              trap exit TERM; sleep 2147483647 & wait
+              # WireGuard acknowledges data within 10 s, also pings that nobody answers.
+              trap exit TERM; before=0
+              while sleep 2 & wait $!; do
+                received=$(wg show wg0 transfer | cut -f2)
+                [ "${received:-$before}" = "$before" ] || echo $(($(date +%s) + 25)) >/tmp/up-until
+                before=${received:-0}
+              done

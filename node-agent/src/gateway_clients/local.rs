@@ -44,17 +44,23 @@ pub(super) struct LocalPod {
     pub(super) host_network: bool,
     /// As in its status.
     pub(super) addresses: Vec<IpAddr>,
+    /// Whether its kubelet says that it has no sandbox. The addresses are then those of the former one.
+    #[serde(skip)]
+    lacks_sandbox: bool,
 }
 
 impl LocalPod {
     /// With its UID; `None` for a pod that has finished, because another may have its addresses.
-    fn of(pod: &Pod) -> Option<(String, Self)> {
+    pub(super) fn of(pod: &Pod) -> Option<(String, Self)> {
         let status = pod.status.as_ref();
         if matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")) {
             return None;
         }
         let addresses = status.and_then(|status| status.pod_ips.as_ref()).into_iter().flatten();
+        let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
         let local = Self {
+            lacks_sandbox: conditions
+                .any(|one| one.type_ == "PodReadyToStartContainers" && one.status == "False"),
             namespace: pod.namespace()?,
             name: pod.name_any(),
             labels: pod.labels().clone(),
@@ -62,6 +68,11 @@ impl LocalPod {
             addresses: addresses.filter_map(|address| address.ip.parse().ok()).collect(),
         };
         Some((pod.uid()?, local))
+    }
+
+    /// Whether it may have an address that its status lacks.
+    pub(super) fn is_starting(&self) -> bool {
+        !self.host_network && (self.addresses.is_empty() || self.lacks_sandbox)
     }
 }
 
@@ -126,10 +137,7 @@ impl<K: Object> Watched<K> {
 impl Watches {
     pub(super) fn new(client: &Client) -> Self {
         Self {
-            pods: Watched::new(
-                client,
-                Selector::all().fields(&format!("spec.nodeName={}", client.node_name())),
-            ),
+            pods: Watched::new(client, pods_of_node(client)),
             api: Watched::new(client, Selector::named("kubernetes").in_namespace("default")),
             dns: Watched::new(client, Selector::namespace("kube-system")),
         }
@@ -166,6 +174,10 @@ impl Watches {
             local.foreign_dns = foreign.map(|service| cluster_ips(service)).unwrap_or_default();
         }
     }
+}
+
+pub(super) fn pods_of_node(client: &Client) -> Selector {
+    Selector::all().fields(&format!("spec.nodeName={}", client.node_name()))
 }
 
 fn cluster_ips(service: &Service) -> BTreeSet<IpAddr> {

@@ -40,8 +40,10 @@ fn bypass(plan: &Plan<'_>, placed: &Placed<'_>, clients: &[&LocalPod]) -> Option
             "the destination lies in the cluster's network {network}, which is reached directly"
         ));
     }
-    if plan.observed.has_cilium {
-        return Some("Cilium can forward packets and DNS queries past nftables and routing rules".to_owned());
+    if plan.observed.has_cilium && placed.gateway.spec.is_default_route() {
+        let why = "Cilium delivers queries to the cluster's DNS past nftables, whatever its settings; give the clients \
+                   dnsPolicy: None and a name server behind the gateway";
+        return Some(why.to_owned());
     }
     let is_covered =
         !plan.unidentified.is_empty() && plan.identified.iter().all(|pod| contains(&plan.unidentified, *pod));

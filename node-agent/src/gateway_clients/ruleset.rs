@@ -5,6 +5,7 @@ mod dns;
 mod part;
 
 use std::net::Ipv6Addr;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use litek8s_kernel::DNS_DEVICE;
@@ -15,7 +16,7 @@ use litek8s_nft::{
 };
 use litek8s_plan::mesh;
 
-use super::plan::{EXEMPT, Exit, LINK, PORT, Plan, SOURCE_CHECK, SOURCE_PORTS};
+use super::plan::{DNS_PORT, EXEMPT, Exit, LINK, PORT, Plan, SOURCE_CHECK, SOURCE_PORTS};
 use part::{Part, named};
 
 pub(super) const TABLE: &str = "litek8s-gateways";
@@ -23,6 +24,9 @@ pub(super) const TABLE: &str = "litek8s-gateways";
 pub(super) const THROUGH: u32 = 0x0100_0000;
 /// The bit with which network policy ends a connection.
 const REVOKED: u32 = 0x1000_0000;
+/// How many unknown sources of held packets are recorded, and for how long.
+const MAX_HELD: u32 = 1024;
+const HELD_TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPT: Statement = Statement::Verdict(Verdict::Accept);
 const DROP: Statement = Statement::Verdict(Verdict::Drop);
 const SET_EXEMPT: Statement = Statement::SetMark { mask: EXEMPT, value: EXEMPT };
@@ -82,6 +86,7 @@ impl Part<'_> {
         for (index, placed) in plan.gateways.iter().enumerate() {
             self.addresses(&clients_of(index), placed.clients.iter().copied());
         }
+        self.table.sets.insert(held(family), Set::new([Field::Address(family)]).dynamic(MAX_HELD));
         let mut sources = Set::map([Field::Address(family)], [Field::Address(family)]);
         for client in clients().filter(|client| Family::of(*client) == family) {
             sources.put([Datum::from(client)], [Datum::from(plan.source(client))]);
@@ -154,6 +159,7 @@ impl Part<'_> {
         self.add("classify", self.is_for_api(), [SET_EXEMPT, ACCEPT]);
         for (index, placed) in plan.gateways.iter().enumerate() {
             if let Some(matches) = self.towards(placed.gateway.destination, self.source(&clients_of(index))) {
+                self.exceptions(index, &matches);
                 self.add("classify", matches, [self.goto("claim")]);
             }
         }
@@ -165,6 +171,25 @@ impl Part<'_> {
         // A translation to the same address keeps the pod network from masquerading.
         let to = Nat::AddressMap(family, vec![Selector::Source(family)], named("sources", family));
         self.add("snat", [is_through()], [Statement::Snat { to, fully_random: false }]);
+    }
+
+    /// A connection keeps the gateway that it began with. A resolver in the LAN would forward queries past it.
+    fn exceptions(&mut self, gateway: usize, of_clients: &[Match]) {
+        let (name, spec) = (format!("except-{gateway}"), &self.plan.gateways[gateway].gateway.spec);
+        if spec.exceptions().next().is_none() {
+            return;
+        }
+        self.networks(&name, spec.exceptions());
+        let matches = [of_clients, &[self.destination(&name), !is_through()]].concat();
+        self.add("classify", matches, [self.goto(&name)]);
+        for protocol in [UDP, TCP] {
+            self.add(
+                &name,
+                [Match::protocol(protocol), Match::destination_port(DNS_PORT)],
+                [self.goto("claim")],
+            );
+        }
+        self.add(&name, [], [SET_EXEMPT, ACCEPT]);
     }
 
     fn guard(&mut self) {
@@ -189,7 +214,7 @@ impl Part<'_> {
             let destination = placed.gateway.destination;
             let held = if destination.prefix_len() == 0 { family.everywhere() } else { destination };
             if let Some(matches) = self.towards(held, !Match::from(Test::LocalSource)) {
-                self.add("hold", matches, [Statement::Counter, DROP]);
+                self.add("hold", matches, [self.goto("withhold")]);
             }
             let Some(matches) = self.towards(destination, self.source(&clients_of(index))) else { continue };
             let exit = match &placed.exit {
@@ -209,10 +234,18 @@ impl Part<'_> {
         // What a gateway pod without its tunnel sends back, and a node's own errors about a reply.
         self.add("guard", [is_through()], [self.goto("refuse")]);
         self.add("guard", self.is_unidentified(), [self.goto("hold")]);
+        // A full set ends its rule, so the verdict has one of its own.
+        self.add("withhold", [], [self.record_source()]);
+        self.add("withhold", [], [Statement::Counter, DROP]);
         // A segment outside the window must not end its connection.
         self.add("refuse", [state(CtState::INVALID)], [DROP]);
         self.add("refuse", [Match::protocol(TCP)], [Statement::Counter, Statement::Reject(Reject::TcpReset)]);
         self.add("refuse", [], [Statement::Counter, Statement::Reject(Reject::AdminProhibited)]);
+    }
+
+    fn record_source(&self) -> Statement {
+        let key = vec![Selector::Source(self.family)];
+        Statement::Update { set: held(self.family), key, value: Vec::new(), timeout: HELD_TIMEOUT }
     }
 
     fn is_unidentified(&self) -> Vec<Match> {
@@ -223,6 +256,11 @@ impl Part<'_> {
     fn is_for_api(&self) -> [Match; 2] {
         [self.member(Selector::OriginalDestination(self.family), "api"), is_translated()]
     }
+}
+
+/// The set of the unknown addresses that have tried to reach the outside, or its names.
+pub(super) fn held(family: Family) -> String {
+    named("held", family)
 }
 
 fn clients_of(gateway: usize) -> String {

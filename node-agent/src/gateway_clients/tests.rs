@@ -24,7 +24,8 @@ fn with_plan<T>(
 ) -> T {
     let spec = json!({"destinationCIDR": "0.0.0.0/0", "routeTable": 200, "routingPriority": 100,
         "podNamespace": "vpn", "podSelector": {"matchLabels": {"app": "vpn"}},
-        "clients": {"namespaces": ["media"], "podSelector": {"matchLabels": {"vpn": "yes"}}, "nameServers": ["10.64.0.1"]}});
+        "clients": {"namespaces": ["media"], "podSelector": {"matchLabels": {"vpn": "yes"}}, "nameServers": ["10.64.0.1"],
+            "except": ["192.168.1.0/24", "192.168.1.20/32"]}});
     let known = serde_json::from_value(json!({
         "gateways": [{"name": "vpn", "generation": 1, "spec": spec, "destination": "0.0.0.0/0", "table": 200,
             "pods": [["n2", "10.42.1.9"]]}],

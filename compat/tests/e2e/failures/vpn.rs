@@ -180,10 +180,30 @@ fn source_checks_are_passed(cluster: &Cluster) -> Result<()> {
         }
         await_source(&outside, "192.0.2.1:30080/cgi-bin/client", "192.0.2.254")?;
         await_source(&outside, "203.0.113.10/cgi-bin/client", "203.0.113.254")?;
+        an_exception_is_reached_directly(cluster).context("an exception")?;
     }
     on_all(
         "nft delete table inet check; sysctl net.ipv4.conf.all.rp_filter=2 net.ipv4.conf.all.src_valid_mark=0",
     )
+}
+
+/// The provider's name server lies in an exception too.
+fn an_exception_is_reached_directly(cluster: &Cluster) -> Result<()> {
+    const NAS: &str = "192.0.2.254/client";
+    let except = |networks: &[&str]| {
+        let patch = json!({"spec": {"clients": {"except": networks}}}).to_string();
+        cluster.kubectl.ok(&["patch", "vipgateway", "red", "--type=merge", "-p", &patch])
+    };
+    let (pod, network) = (cluster.pod("red-1"), network_of(cluster, &NODE_1, "red-1")?);
+    except(&["192.0.2.254/32", "10.0.0.0/8"])?;
+    // As for other pods, the source is the VIP of a Service with egress, or else the node's address.
+    await_source(&network, NAS, "203.0.113.10")?;
+    await_source(&network_of(cluster, &NODE_2, "red-2")?, NAS, "192.0.2.2")?;
+    await_source(&network, FAR, RED)?;
+    await_source(&network_of(cluster, &NODE_1, "blue-1")?, NAS, BLUE)?;
+    pod.wait("a name", || pod.shell("nslookup -type=a www.example 10.64.0.1 | grep -w 192.0.2.9"))?;
+    except(&[])?;
+    await_source(&network, NAS, RED)
 }
 
 fn mistakes_are_named(cluster: &Cluster) -> Result<()> {
@@ -201,6 +221,9 @@ fn mistakes_are_named(cluster: &Cluster) -> Result<()> {
     ensure!(format!("{refusal:#}").contains("cannot be a default route"), "{refusal:#}");
     // The pod of the other gateway has the same labels, in another namespace.
     await_condition(cluster, "red", "Ready", "True PodsReady 1 pod")?;
+    patch(json!({"clients": {"namespaces": ["default", "meida"]}}))?;
+    await_row(cluster, "NamespaceMissing")?;
+    expect_output(cluster, "doctor --no-probes", "do not exist (meida)")?;
     patch(json!({"clients": {"namespaces": ["default", "red"]}}))?;
     cluster.kubectl.ok(&["label", "--namespace=red", "pods", "--all", "egress=red"])?;
     await_condition(cluster, "red", "Degraded", "True SelectsItself")?;
@@ -319,6 +342,15 @@ fn await_source(from: &Netns, target: &str, source: &str) -> Result<()> {
     })
 }
 
+/// Waits until `kubectl get` shows this word for the gateway `red`.
+fn await_row(cluster: &Cluster, word: &str) -> Result<()> {
+    within(START_TIMEOUT, word, || {
+        let table = cluster.kubectl.ok(&["get", "vipgateway", "red"])?;
+        ensure!(table.contains(word), "{table}");
+        Ok(())
+    })
+}
+
 fn await_condition(cluster: &Cluster, gateway: &str, kind: &str, beginning: &str) -> Result<()> {
     let path =
         format!(r#"-ojsonpath={{.status.conditions[?(@.type=="{kind}")]['status','reason','message']}}"#);
@@ -327,4 +359,36 @@ fn await_condition(cluster: &Cluster, gateway: &str, kind: &str, beginning: &str
         ensure!(condition.starts_with(beginning), "{condition}");
         Ok(())
     })
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_gateway_is_ready_while_its_provider_answers() -> Result<()> {
+        /// Longer than the sample tolerates a silence.
+        const IDLE: Duration = Duration::from_secs(40);
+        let cluster = start("vpndown", Layout::lan(1)).await?;
+        let _provider = provider::start(&cluster, &[("red", NODE_1)])?;
+        let filter = |rule: &str| {
+            let chain = format!("chain early {{ type filter hook prerouting priority 0; {rule}; }}");
+            let script =
+                format!("table inet fault; delete table inet fault; table inet fault {{ {chain}; }}");
+            cluster.run(&Member::Outside, &["nft", &script])
+        };
+        filter("iifname wg0 drop")?;
+        await_row(&cluster, "PodsReady")?;
+        let ready = ["get", "vipgateway", "red", r#"-ojsonpath={.status.conditions[?(@.type=="Ready")]}"#];
+        let before = cluster.kubectl.ok(&ready)?;
+        std::thread::sleep(IDLE);
+        ensure!(cluster.kubectl.ok(&ready)? == before, "an idle tunnel counts as down");
+
+        filter("udp dport 51999 drop")?;
+        std::thread::sleep(IDLE / 2);
+        await_row(&cluster, "NoReadyPod")?;
+        expect_output(&cluster, "doctor --no-probes", "VipGateway red: NoReadyPod")?;
+        filter("accept")?;
+        await_row(&cluster, "PodsReady")?;
+        cluster.passed()
+    }
 }

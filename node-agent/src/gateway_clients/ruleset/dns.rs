@@ -12,6 +12,7 @@ use crate::gateway_clients::plan::{DNS_PORT, relay_address};
 impl Part<'_> {
     pub(super) fn dns(&mut self) {
         let (family, relay) = (self.family, relay_address(self.family));
+        self.add("relay", self.is_unidentified(), [self.record_source()]);
         for protocol in [UDP, TCP] {
             let query = |more: &[Match]| {
                 [&[Match::protocol(protocol), Match::destination_port(DNS_PORT)], more].concat()
@@ -35,11 +36,11 @@ impl Part<'_> {
                 // What shows that the sender is on this node, where its address does not.
                 let is_local = |sign: Match| self.plan.has_own_pools.then_some(sign);
                 let (to_node, to_pod) = (is_local(!self.destination("cluster")), is_local(is_translated()));
-                self.add("input", held.iter().cloned().chain(to_node), [DROP]);
+                self.add("input", held.iter().cloned().chain(to_node), [self.goto("withhold")]);
                 self.add(
                     "guard",
                     held.into_iter().chain([self.destination("cluster")]).chain(to_pod),
-                    [DROP],
+                    [self.goto("withhold")],
                 );
             }
             for senders in [vec![self.source("confined")], self.is_unidentified()] {

@@ -29,11 +29,12 @@ pub(super) fn start(cluster: &Cluster, gateways: &[(&str, Member)]) -> Result<[B
         let (own, addresses) = (key_pair(cluster)?, format!("10.64.0.{number}/32,fd64::{number}/128"));
         provider.extend(["[Peer]\nPublicKey=", &own.1, "\nAllowedIPs=", &addresses, "\n"]);
         let file = format!(
-            "[Interface]\nPrivateKey={}\n[Peer]\nPublicKey={public}\nEndpoint=192.0.2.254:51999\nAllowedIPs=0.0.0.0/0,::/0\n",
+            "\u{feff}[Interface]\n# Device: {name}\nPrivateKey = {}\nAddress = {addresses}\nDNS = 10.64.0.1, lan\nMTU = 1420\n\
+             PostUp = false; false\n\n[Peer]\nPublicKey = {public}\nEndpoint = 192.0.2.254:51999\nAllowedIPs = 0.0.0.0/0, ::/0",
             own.0
         );
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "wireguard", "namespace": name},
-            "stringData": {"wg0.conf": file, "addresses": addresses}});
+            "stringData": {"wg0.conf": file.replace('\n', "\r\n")}});
         let sample =
             sample(name, node, &program).replace("routeTable: 300", &format!("routeTable: 30{number}"));
         cluster.kubectl.apply(&format!("{sample}---\n{secret}"))?;
