@@ -43,6 +43,25 @@ def hook(command: str) -> Json:
     return {"postStart": {"exec": {"command": ["sh", "-c", f"until {command}; do sleep 0.2; done"]}}}
 
 
+def post_start_hooks(release: Release) -> None:
+    """Pods whose hooks wait for the outside start, clients or not. No Service may require egress, which holds them."""
+    cluster, path, nas = release.cluster, f"{VIPS}/vipgateways/closed", "192.0.2.254"
+    release.configure_vips()
+    clients = {"namespaces": ["default"], "podSelector": {"matchLabels": {"app": "hooked"}}, "except": [f"{nas}/32"]}
+    cluster.apply("netwrangler.dev/v1/VipGateway", "closed", {**GATEWAY, "clients": clients})
+    eventually("it to hold", lambda: expect((it := condition(cluster.get(path), "Enforced"))["status"] == "True", it))
+    with mirror(cluster.client.network) as seen:
+        fetch = f"timeout 2 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME"
+        for name, command in [("hooked", f"ping -c 1 -W 1 {nas}"), ("unrelated", fetch)]:
+            chatter = f"while sleep 0.1; do {fetch}; done >/dev/null 2>&1 &"
+            release.create_pod(name, "node-1", {"app": name}, before=chatter, lifecycle=hook(command))
+            release.await_pod(name)
+        expect(seen == {(address_of("node-1"), "/unrelated")}, seen.copy())
+    for name in ("hooked", "unrelated"):
+        cluster.delete(f"/api/v1/namespaces/default/pods/{name}")
+    cluster.delete(path)
+
+
 def default_route(release: Release) -> None:
     """Clients that send from their first moment reach the outside, and its names, through the gateway only."""
     cluster, web, path = release.cluster, release.await_pod("web-node-1"), f"{VIPS}/vipgateways/exit"
@@ -69,17 +88,14 @@ def default_route(release: Release) -> None:
         await_name(web, "public.example", dns.address)
         chatter = f"ping -q -i 0.05 {FAR} & nslookup -type=a secret.example {CLUSTER_DNS} &"
         for node in cluster.nodes:
-            lifecycle = hook(f"ping -c 1 -W 1 {FAR}")
-            release.create_pod(f"confined-{node}", node, {"app": "confined"}, before=chatter, lifecycle=lifecycle)
+            release.create_pod(f"confined-{node}", node, {"app": "confined"}, before=chatter)
         clients = [release.await_pod(f"confined-{node}") for node in cluster.nodes]
-        release.create_pod("unrelated", "node-1", {}, lifecycle=hook(f"ping -c 1 -W 1 {CLIENT}"))
         for pod in clients:
             await_answer(pod.network, FAR, "exit")
             await_answer(pod.network, web.address, web.name)
             await_name(pod, "secret.example", FAR)
             await_name(pod, "web.default.svc.cluster.local", dns.address)
             await_name(pod, "vipgateway.cluster.local", "127.0.0.1")
-        release.await_pod("unrelated")
         expect(b"secret" not in forwarded, forwarded)
     ports = [{"port": 80, "nodePort": 30053}]
     release.expose("confined", "confined", {"type": "NodePort", "externalTrafficPolicy": "Local", "ports": ports})
@@ -91,7 +107,7 @@ def default_route(release: Release) -> None:
             await_answer(cluster.client.network, address_of(pod.node), CLIENT, port=30053, path="/cgi-bin/client")
         expect("packets 0 " in (seen := cluster.client.shell("nft list table ip leaks")), seen)
         await_answer(web.network, FAR, address_of(web.node), port=MIRROR_PORT)
-    for name in ["services/confined", "pods/unrelated", *(f"pods/{pod.name}" for pod in clients)]:
+    for name in ["services/confined", *(f"pods/{pod.name}" for pod in clients)]:
         cluster.delete(f"/api/v1/namespaces/default/{name}")
     cluster.delete("/api/v1/namespaces/kube-system/services/kube-dns")
     cluster.delete(path)
