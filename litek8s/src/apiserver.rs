@@ -1,11 +1,13 @@
 //! `litek8s apiserver`: runs the API server and, while it is the leader, the controllers in the same process; with
 //! `--node-dir` also the agent of this machine.
 
+mod node;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
-use clap::{Args, FromArgMatches};
+use clap::Args;
 use litek8s_api_vip::Candidacy;
 use litek8s_apiserver::options::{ApiVips, ControllerOptions, GivenFlags, OidcOptions, Options};
 use litek8s_apiserver::run::{Access, CredentialOptions, OnLeader, Server};
@@ -19,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::in_cluster_port::InClusterPort;
+use node::Node;
+pub(crate) use node::node_flags;
 
 /// The flags of the subcommand.
 #[derive(Debug, Args)]
@@ -48,53 +52,6 @@ pub(crate) struct Arguments {
     in_cluster_port: InClusterPort,
     #[command(flatten)]
     node: Node,
-}
-
-/// This machine as a node.
-#[derive(Debug, Args)]
-#[command(mut_args = only_with_node_dir())]
-struct Node {
-    /// Make this machine a node too: run its agent in this process, with this state directory (usually
-    /// /var/lib/litek8s/agent)
-    #[arg(long = "node-dir", value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// The UDP port of the node's WireGuard, 51820 by default
-    #[arg(long, value_name = "PORT", requires = "dir")]
-    wireguard_port: Option<u16>,
-    #[command(flatten)]
-    components: agent::ComponentOptions,
-}
-
-/// Makes the flags of the agent's components require `--node-dir`.
-fn only_with_node_dir() -> impl Fn(clap::Arg) -> clap::Arg {
-    let components = agent::ComponentOptions::augment_args(clap::Command::new("agent"));
-    move |flag| {
-        if components.get_arguments().any(|known| known.get_id() == flag.get_id()) {
-            flag.requires("dir").help_heading("The node (with --node-dir)")
-        } else {
-            flag
-        }
-    }
-}
-
-impl Node {
-    /// The flags of this machine's agent, if it is to run.
-    fn agent(self, server: &Server, options: Options) -> anyhow::Result<Option<agent::Options>> {
-        let Some(state_dir) = self.dir else { return Ok(None) };
-        let (url, token) = server.invitation();
-        let command = agent::Options::augment_args(clap::Command::new("agent"));
-        let usual =
-            agent::Options::from_arg_matches(&command.try_get_matches_from(["agent", "--join", url])?)?;
-        Ok(Some(agent::Options {
-            token: TokenSource::file(token),
-            node_name: Some(options.node_name()),
-            node_ip: options.node_ip,
-            node_external_ip: options.node_external_ip,
-            wireguard_port: self.wireguard_port.unwrap_or(usual.wireguard_port),
-            state_dir,
-            ..usual
-        }))
-    }
 }
 
 /// Serves until `shutdown` is cancelled.
@@ -137,7 +94,10 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let is_ready =
         move || server_is_ready().and_then(|()| awaited.as_ref().map_or(Ok(()), Readiness::result));
     let _notify = AbortOnDropHandle::new(tokio::spawn(litek8s_install::report_readiness(is_ready)));
-    let Some(node) = node.agent(&server, options)? else { return server.run(beside, shutdown).await };
+    let (url, token) = server.invitation();
+    let Some(node) = node.agent(url, TokenSource::file(token), options)? else {
+        return server.run(beside, shutdown).await;
+    };
 
     // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
     let agent_ended = CancellationToken::new();

@@ -4,9 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use clap::{Args, Command};
+use clap::Command;
 use litek8s_daemon::join_token::TokenSource;
-use litek8s_node_agent::ComponentOptions;
 
 use super::files;
 use super::rules::{self, Rule};
@@ -32,7 +31,7 @@ pub(super) fn translate(
     written: Vec<Setting>,
     remarks: &mut Remarks,
 ) -> Vec<Setting> {
-    let node = ComponentOptions::augment_args(Command::new("node"));
+    let node = crate::apiserver::node_flags();
     let mut translation =
         Translation { command, server, node, written: &written, translated: Vec::new(), remarks };
     // The kubelet's flags override its file, wherever that is named.
