@@ -33,6 +33,7 @@ use anyhow::Context;
 use ipnet::IpNet;
 use litek8s_crds::Endpoint;
 use litek8s_kernel::{Netns, Overlay};
+use litek8s_plan::VipPorts;
 use litek8s_plan::mesh::DEVICE;
 use litek8s_tunnel::{KeyPair, Settings};
 use tokio::sync::{mpsc, watch};
@@ -59,6 +60,8 @@ pub(crate) struct Means {
     pub(crate) dialled: watch::Receiver<BTreeSet<IpAddr>>,
     /// The destinations of gateways that are reached over the mesh, each with its pod; `None` until they are known.
     pub(crate) gateways: watch::Receiver<Option<BTreeMap<IpNet, IpAddr>>>,
+    /// The VIPs that this node may hold, which its MeshPeers reach.
+    pub(crate) vips: watch::Receiver<BTreeMap<IpNet, VipPorts>>,
     /// Further endpoints of this node that the administrator configured.
     pub(crate) names: Vec<Endpoint>,
     /// The UDP port of the WireGuard device.

@@ -40,7 +40,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     let (gateways_tx, gateways_rx) = watch::channel(None);
     let mut vips = Vips::open(context, gateways_tx)?;
     let mut all = Components::new();
-    let mesh = Mesh::new(context, gateways_rx);
+    let mesh = Mesh::new(context, gateways_rx, vips.ports());
     let (enforcer, policy_gate) = policy::new(context);
     if pods::is_saved_by_earlier_release(&context.options.state_dir) {
         enforcer.upgrade_checkpoint();

@@ -195,6 +195,11 @@ impl Vips {
         (self.owner.client_gateways.subscribe(), reports_tx)
     }
 
+    /// The VIPs that this node holds or would take over, with their ports.
+    pub(crate) fn ports(&self) -> watch::Receiver<BTreeMap<IpNet, litek8s_plan::VipPorts>> {
+        self.owner.filters.ports.subscribe()
+    }
+
     /// The gate for the pods that this agent starts.
     pub(crate) fn egress_gate(&mut self, context: &Context<'_>) -> EgressGate {
         let (gate, follow) = EgressGate::new(

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::configuration::{self, Configuration};
-use crate::{policies, services};
+use crate::{policies, services, vips};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,6 +38,9 @@ pub(crate) struct Add {
     /// Leave the device's resolver as it is; cluster names do not resolve then
     #[arg(long)]
     no_dns: bool,
+    /// Do not route the VIPs and their pools into the tunnel
+    #[arg(long)]
+    no_vips: bool,
     /// Print the QR code, on standard error, even if the configuration does not go to a terminal
     #[arg(long)]
     qr: bool,
@@ -53,7 +56,13 @@ pub(crate) struct Add {
 }
 
 impl Add {
-    pub(crate) async fn run(&self, client: &Client, shutdown: &CancellationToken) -> anyhow::Result<()> {
+    /// `server` is the address at which the client reaches the API.
+    pub(crate) async fn run(
+        &self,
+        client: &Client,
+        server: Option<IpAddr>,
+        shutdown: &CancellationToken,
+    ) -> anyhow::Result<()> {
         let api = Api::<MeshPeer>::all(client.clone());
         let (public_key, pair) = match &self.public_key {
             Some(key) => (key.trim().to_owned(), None),
@@ -61,7 +70,7 @@ impl Add {
         };
         let created =
             shutdown.run_until_cancelled(self.create(&api, public_key)).await.context("interrupted")??;
-        let printed = shutdown.run_until_cancelled(self.print(client, &api, pair)).await;
+        let printed = shutdown.run_until_cancelled(self.print(client, server, &api, pair)).await;
         let Err(error) = printed.context("interrupted").flatten() else { return Ok(()) };
         let own = DeleteParams::default()
             .preconditions(Preconditions { uid: created.uid(), resource_version: None });
@@ -93,7 +102,13 @@ impl Add {
         }
     }
 
-    async fn print(&self, client: &Client, api: &Api<MeshPeer>, pair: Option<KeyPair>) -> anyhow::Result<()> {
+    async fn print(
+        &self,
+        client: &Client,
+        server: Option<IpAddr>,
+        api: &Api<MeshPeer>,
+        pair: Option<KeyPair>,
+    ) -> anyhow::Result<()> {
         let services = if self.service_cidr.is_empty() {
             services::networks(client).await?
         } else {
@@ -105,6 +120,16 @@ impl Add {
         let mut configuration = Configuration::of(&peer, pair, services, dns)?;
         if let Some(endpoint) = &self.endpoint {
             configuration.endpoint = endpoint.clone();
+        }
+        if !self.no_vips {
+            let relay =
+                if let Endpoint::Address(at) = &configuration.endpoint { Some(at.ip()) } else { None };
+            match vips::networks(client, server.into_iter().chain(relay).collect()).await {
+                Ok(networks) => configuration.allow(networks),
+                Err(error) => {
+                    eprintln!("the device will reach no VIP unless you add it to AllowedIPs: {error:#}")
+                }
+            }
         }
         let (text, mut stdout) = (configuration.to_string(), std::io::stdout());
         stdout

@@ -42,6 +42,14 @@ impl Configuration {
             allowed_ips: pods.chain(services).filter(|network| is_usable(&network.addr())).collect(),
         })
     }
+
+    /// Routes those of `networks` into the tunnel too, in whose family the peer has an address.
+    pub(crate) fn allow(&mut self, mut networks: Vec<IpNet>) {
+        networks.retain(|network| {
+            self.addresses.iter().any(|own| own.addr().is_ipv4() == network.addr().is_ipv4())
+        });
+        self.allowed_ips.extend(networks);
+    }
 }
 
 impl fmt::Display for Configuration {
@@ -70,7 +78,9 @@ fn joined(values: &[impl ToString]) -> String {
 /// A QR code for a terminal, black on white whatever its theme. The least error correction keeps it within 80 columns.
 pub(crate) fn qr_code(text: &str) -> anyhow::Result<String> {
     let code = QrCode::with_error_correction_level(text, EcLevel::L);
-    let drawn =
-        code.map_err(|error| anyhow!("failed to make the QR code: {error}"))?.render::<Dense1x2>().build();
+    let drawn = code
+        .map_err(|error| anyhow!("failed to make the QR code: {error}; --no-vips shortens it"))?
+        .render::<Dense1x2>()
+        .build();
     Ok(drawn.lines().flat_map(|line| ["\x1b[38;5;16;48;5;231m", line, "\x1b[0m\n"]).collect())
 }

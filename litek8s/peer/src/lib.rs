@@ -5,6 +5,7 @@ mod configuration;
 mod policies;
 mod remove;
 mod services;
+mod vips;
 
 use std::path::PathBuf;
 
@@ -45,9 +46,12 @@ impl Command {
     /// When a request fails, the peer is refused, its relay does not confirm in time, or after `shutdown`.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let client = transport::client(litek8s_cli::config(self.kubeconfig.as_deref()).await?)?;
+            let config = litek8s_cli::config(self.kubeconfig.as_deref()).await?;
+            let server =
+                config.cluster_url.host().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
+            let client = transport::client(config)?;
             let finished = match self.action {
-                Action::Add(add) => Some(add.run(&client, &shutdown).await),
+                Action::Add(add) => Some(add.run(&client, server, &shutdown).await),
                 Action::List(output) => shutdown.run_until_cancelled(list(&client, output.format)).await,
                 Action::Remove(remove) => shutdown.run_until_cancelled(remove.run(&client)).await,
             };

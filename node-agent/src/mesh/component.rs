@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Selector, Session, Subscription};
+use litek8s_plan::VipPorts;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -35,6 +36,7 @@ impl Mesh {
     pub(crate) fn new(
         context: &Context<'_>,
         gateways: watch::Receiver<Option<BTreeMap<IpNet, IpAddr>>>,
+        vips: watch::Receiver<BTreeMap<IpNet, VipPorts>>,
     ) -> Option<Self> {
         let Context { options, client, .. } = context;
         // Every agent exports the same series.
@@ -47,6 +49,7 @@ impl Mesh {
             external: options.node_external_ip.clone(),
             dialled: servers_rx,
             gateways,
+            vips,
             names: options.wireguard_endpoint.clone(),
             port: options.wireguard_port,
             maps: options.port_mapping && standalone,

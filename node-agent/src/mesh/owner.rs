@@ -1,7 +1,9 @@
 //! The task that owns the node's view of the mesh. It passes events to the [`Navigator`] and carries out what that
 //! decides.
 //!
-//! It is one file because it is one event loop: the methods are its steps, and share its state without locks.
+//! It is one event loop: the methods are its steps, and share its state without locks.
+
+mod external;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -11,9 +13,7 @@ use ipnet::IpNet;
 use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, PathState, names};
 use litek8s_daemon::backoff::Exponential;
 use litek8s_plan::PeerKey;
-use litek8s_plan::mesh::{
-    ExternalFilter, MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings, is_private,
-};
+use litek8s_plan::mesh::{MeshTask, Navigator, ObservedDevice, Own, Rejected, Surroundings, is_private};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -144,7 +144,7 @@ impl<'a> Owner<'a> {
             Some(mapping) => mapping.port.clone(),
             None => watch::channel(None).1,
         };
-        let mut addresses = self.means.addresses.clone();
+        let (mut addresses, mut vips) = (self.means.addresses.clone(), self.means.vips.clone());
         let mut filter = self.ground.overlay.watch_filter();
         loop {
             let wake = self.wake();
@@ -174,6 +174,7 @@ impl<'a> Owner<'a> {
                     let addresses = addresses.borrow_and_update().clone();
                     self.renumber(addresses);
                 }
+                Ok(()) = vips.changed() => self.follow_vips(),
                 Ok(()) = resolved.changed() => self.full = Instant::now(),
                 () = filter.changed() => {
                     self.ground.repair_filter().await;
@@ -563,7 +564,8 @@ impl<'a> Owner<'a> {
             navigator.again();
         }
         let Some((mut mesh, rejected)) = navigator.mesh() else { return };
-        let external = self.externals.plan(&mut mesh, navigator.own(), Instant::now().into_std());
+        let mut external = self.externals.plan(&mut mesh, navigator.own(), Instant::now().into_std());
+        external.allow_vips(&self.means.vips.borrow());
         self.last.save_ports(navigator.punched());
         let own = self.means.connects_pods.then(|| navigator.own().pod_cidrs.clone());
         if rejected != self.rejected {
@@ -595,23 +597,6 @@ impl<'a> Owner<'a> {
                 self.retry = Some((Instant::now() + BACKOFF.delay(failures), failures.saturating_add(1)));
             }
         }
-    }
-
-    /// Publishes which MeshPeers the device has. A node that never had any reports nothing.
-    async fn report_sessions(&mut self, own: &ExternalFilter) {
-        let name = names::ANNOTATION_WIREGUARD_EXTERNAL_SESSIONS;
-        let stored = self
-            .nodes
-            .get(&self.means.node)
-            .and_then(|own| own.said.metadata.annotations.as_ref()?.get(name));
-        let last = self.says.borrow().annotations.get(name).or(stored).cloned();
-        if own.peers().is_empty() && last.as_ref().is_none_or(|last| last == "{}") {
-            return;
-        }
-        let Some(device) = self.ground.observe().await else { return };
-        self.metrics.external(&self.externals.present(own, &device).collect::<Vec<_>>());
-        let text = self.externals.observe(own, &device, Instant::now().into_std()).to_string();
-        self.says.send_if_modified(|says| says.annotations.insert(name, text.clone()) != Some(text));
     }
 
     /// Passes on what the probes show, if that has changed.

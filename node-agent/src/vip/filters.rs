@@ -12,6 +12,9 @@ use litek8s_crds::{ServicePorts, VipAddress, VipGuard, names};
 use litek8s_kernel::{CachedTable, Netns, TableWatch, TableWriter};
 use litek8s_nft::Table;
 use litek8s_plan::{Desired, Filters, Observed, PORTS_TABLE, VipPorts};
+use tokio::sync::watch;
+
+use crate::probe_results::send_if_changed;
 
 /// After how many failed writes of the table in a row the failure counts as lasting.
 const LASTING: u32 = 4;
@@ -47,6 +50,8 @@ pub(super) fn listed<T: FromStr>(annotations: &BTreeMap<String, String>, key: &s
 pub(crate) struct FilterState {
     /// Those of the last known state until the API objects are known.
     pub(super) in_force: Filters,
+    /// Their ports, for the mesh.
+    pub(super) ports: watch::Sender<BTreeMap<ipnet::IpNet, VipPorts>>,
     table: Arc<Mutex<CachedTable>>,
     watch: TableWatch,
     /// What the kernel has, if that is known; the inner `None` is no table.
@@ -69,6 +74,7 @@ impl FilterState {
         let writer = TableWriter::open(&Netns::current()?, PORTS_TABLE)?;
         let watch = writer.watch();
         Ok(Self {
+            ports: watch::Sender::new(last.ports.clone()),
             in_force: last,
             table: Arc::new(Mutex::new(CachedTable::new(writer))),
             watch,
@@ -84,6 +90,7 @@ impl FilterState {
         for vip in leaving.filter(|vip| !wanted.iter().any(|wanted| wanted.virtual_cidr == *vip)) {
             filters.ports.extend(self.in_force.ports.remove_entry(&vip));
         }
+        send_if_changed(&self.ports, filters.ports.clone());
         self.in_force = filters;
     }
 

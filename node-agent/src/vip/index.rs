@@ -10,7 +10,9 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::extended::{VipGateway, VipNetwork, VipNetworkSpec};
-use litek8s_crds::{Selector, VipAddress, VipConfig, VipConfigSpec, VipGuard, VipPlacement, VipRoute, names};
+use litek8s_crds::{
+    ExternalPeers, Selector, VipAddress, VipConfig, VipConfigSpec, VipGuard, VipPlacement, VipRoute, names,
+};
 use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
 use litek8s_podspec::failover;
 
@@ -28,6 +30,8 @@ pub(crate) struct Seen {
     pub(crate) addresses: BTreeSet<IpAddr>,
     /// Its `podCIDRs`.
     pub(crate) pod_networks: Vec<IpNet>,
+    /// The addresses of the MeshPeers whose relay it is.
+    pub(crate) mesh_peers: Vec<IpAddr>,
     pub(crate) labels: BTreeMap<String, String>,
     /// Whether its `Ready` condition is True, and no server has found it dead.
     pub(crate) ready: bool,
@@ -45,8 +49,11 @@ impl Seen {
         let mut ready = conditions.filter(|found| found.type_ == "Ready" && found.status == "True");
         let pod_cidrs =
             node.spec.iter().flat_map(|spec| spec.pod_cidrs.as_deref().unwrap_or(spec.pod_cidr.as_slice()));
+        let peers = node.annotations().get(names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS);
+        let peers: ExternalPeers = peers.and_then(|text| text.parse().ok()).unwrap_or_default();
         Self {
             name: node.name_any(),
+            mesh_peers: peers.by_name.values().flat_map(|peer| &peer.addresses).map(IpNet::addr).collect(),
             pod_networks: pod_cidrs.filter_map(|cidr| cidr.parse().ok()).collect(),
             addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
             labels: node.labels().clone(),
@@ -272,7 +279,11 @@ impl Index {
         let services = self.standby_and_own().flat_map(|address| {
             filters::listed::<IpNet>(address.annotations(), names::ANNOTATION_SERVICE_CIDRS)
         });
-        merged(pods.chain(services).filter(|network| !configured.iter().any(|known| known.contains(network))))
+        // A VIP's replies to this node's MeshPeers belong in the mesh, not on the VIP's link.
+        let own = self.nodes.as_ref().and_then(|nodes| nodes.get(&self.node));
+        let peers = own.into_iter().flat_map(|own| &own.mesh_peers).copied().map(IpNet::from);
+        let all = pods.chain(services).chain(peers);
+        merged(all.filter(|network| !configured.iter().any(|known| known.contains(network))))
     }
 
     fn hand_over(&mut self) {

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::{NODE_1 as RELAY, NODE_2, REQUEST_TIMEOUT, START_TIMEOUT, WEB_SERVER};
 use super::{await_checkpoint, get, service, start, web_template};
+use crate::manifests::{config, list, network};
 
 const LAPTOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/laptop.sh");
 const SAMPLE: &str = include_str!("../../../../docs/samples/peers/laptop.yaml");
@@ -20,6 +21,9 @@ const ADMITTED: &str = "10.42.255.10";
 const CAFE: Member = Member::Home(2);
 /// An address of the lab's router, which the relay reaches.
 const OFFICE: &str = "172.30.0.1";
+
+/// Of the pool on the relay's public link, and of that in the home.
+const VIPS: [(&str, &str); 2] = [("near", "203.0.113.205"), ("far", "10.99.0.55")];
 
 /// A machine with a tunnel.
 #[derive(Debug)]
@@ -167,6 +171,7 @@ async fn a_peer_reaches_pods_and_services_and_nothing_else_until_it_is_deleted()
     fixture.mistakes_are_refused().context("mistakes")?;
     fixture.serves(&fixture.phone).context("the phone")?;
     fixture.nothing_else_is_reached().context("other destinations")?;
+    fixture.vips_are_reached().context("VIPs")?;
     fixture.policies_tell_peers_apart().context("policy")?;
     let connection = fixture.connect()?;
     fixture.cluster.lab.renumber(&CAFE).await?;
@@ -266,6 +271,7 @@ impl Fixture {
         servers.extend(web_server(&cluster, "far", &NODE_2)?);
         ensure!(servers.len() == 8, "{servers:?}");
 
+        vip_networks(&cluster)?;
         let added = peer(&cluster, &["add", "phone", "--qr"])?;
         let scanned = scan(&added.stderr).with_context(|| added.stderr.clone())?;
         ensure!(scanned.trim_end() == added.stdout.trim_end(), "{scanned}");
@@ -335,6 +341,22 @@ impl Fixture {
         }
         ensure!(arrived.read(cluster, "office")? > 0);
         Ok(())
+    }
+
+    /// The Services are newer than the configuration. Of a VIP on the relay, only its Service's port is open.
+    fn vips_are_reached(&self) -> Result<()> {
+        let cluster = &self.cluster;
+        for ((app, vip), node_port) in VIPS.into_iter().zip([30_080, 30_081]) {
+            let spec = json!({"type": "NodePort", "externalTrafficPolicy": "Local", "externalIPs": [vip],
+                "ports": [{"port": 80, "nodePort": node_port}]});
+            service(cluster, &format!("vip-{app}"), app, spec)?;
+        }
+        cluster.kubectl.ok(&["annotate", "service", "vip-near", "netwrangler.dev/other-ports=open"])?;
+        let (on_relay, outside) = (VIPS[0].1.parse()?, cluster.lab.namespace(&Member::Outside)?);
+        let _listener = cluster.lab.namespace(&RELAY)?.run(|| TcpListener::bind("[::]:7002"))??;
+        within(START_TIMEOUT, "the VIP on the relay", || get(&outside, &format!("{on_relay}:30080")))?;
+        VIPS.iter().try_for_each(|(_, vip)| self.phone.reaches(vip.parse()?))?;
+        all_closed(&[7002, 30_080].map(|port| (&self.phone.network, on_relay, port)))
     }
 
     fn policies_tell_peers_apart(&self) -> Result<()> {
@@ -410,6 +432,18 @@ impl Fixture {
         })?;
         all_closed(&[(&self.phone.network, self.servers[0], 80)])
     }
+}
+
+/// A VipNetwork with a pool for each node.
+fn vip_networks(cluster: &Cluster) -> Result<()> {
+    let (mut public, mut home) = (network(), network());
+    home["metadata"]["name"] = json!("home");
+    home["spec"] = json!({"interface": "eth0", "networkCIDR": "10.99.0.0/24", "gatewayIP": "10.99.0.1", "pool": ["10.99.0.48/29"]});
+    for (network, node) in [(&mut public, RELAY), (&mut home, NODE_2)] {
+        network["spec"]["nodeSelector"] =
+            json!({"matchLabels": {"kubernetes.io/hostname": node.to_string()}});
+    }
+    cluster.kubectl.apply(&list(&[config(), public, home])).map(drop)
 }
 
 /// Starts a dual-stack pod and its Service, and returns their addresses.

@@ -201,7 +201,10 @@ fn lookups(table: &mut Table, family: Family, of_node: bool, pods: Option<IpNet>
     let all = [Stage::Restricted, Stage::Local, Stage::Any].map(|stage| Lookup { stage, family, of_node });
     all.iter().for_each(|lookup| lookup.declare(table));
     let [restricted, local, any] = all;
-    (vec![restricted.rule([]), local.rule(pods.map(|pods| !Match::source(pods))), any.rule([])], any)
+    // A MeshPeer arrives at its relay, whichever node has the Service's address. So it is inside the cluster, like a pod.
+    let not_from_mesh = (!of_node).then(|| !Match::input(DEVICE));
+    let is_outside = pods.map(|pods| !Match::source(pods)).into_iter().chain(not_from_mesh);
+    (vec![restricted.rule([]), local.rule(is_outside), any.rule([])], any)
 }
 
 fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {

@@ -25,7 +25,14 @@ fn network(name: &str, interfaces: &serde_json::Value, selector: &serde_json::Va
 
 fn node(name: &str, rack: &str) -> Seen {
     let labels = [("rack".to_owned(), rack.to_owned())].into();
-    Seen { name: name.to_owned(), addresses: BTreeSet::new(), pod_networks: Vec::new(), labels, ready: true }
+    Seen {
+        name: name.to_owned(),
+        addresses: BTreeSet::new(),
+        pod_networks: Vec::new(),
+        mesh_peers: Vec::new(),
+        labels,
+        ready: true,
+    }
 }
 
 fn neighbours() -> Neighbours {

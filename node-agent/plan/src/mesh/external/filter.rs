@@ -12,9 +12,9 @@ use litek8s_nft::{
     Test, Verdict,
 };
 
-use crate::PeerKey;
 use crate::mesh::DEVICE;
 use crate::mesh::filter::{FORWARD_PRIORITY, OverlayFilter};
+use crate::{PeerKey, VipPorts};
 
 const DESTINATIONS: &str = "from-peers";
 const SOURCE_NAT: &str = "peers-source";
@@ -31,12 +31,21 @@ pub struct ExternalFilter {
     /// The pod networks, and the nodes' own addresses in them.
     pub(super) pods: BTreeSet<IpNet>,
     pub(super) nodes: BTreeSet<IpAddr>,
+    /// The VIPs that this node may hold, with protocol and port of their Services.
+    vip_ports: BTreeSet<(IpAddr, u8, u16)>,
 }
 
 impl ExternalFilter {
     /// The addresses of each peer.
     pub fn peers(&self) -> &BTreeMap<PeerKey, Vec<IpAddr>> {
         &self.peers
+    }
+
+    /// Opens the Services' ports at these VIPs, which are closed like every address of the node while it holds them.
+    pub fn allow_vips(&mut self, vips: &BTreeMap<IpNet, VipPorts>) {
+        for (vip, ports) in vips.iter().filter(|_| !self.peers.is_empty()) {
+            self.vip_ports.extend(ports.service.iter().map(|&(protocol, port)| (vip.addr(), protocol, port)));
+        }
     }
 
     /// The table of `overlay`, with the chains for the peers.
@@ -50,6 +59,11 @@ impl ExternalFilter {
             self.add_sets(&mut table, family);
             let from_peer = || Match::member([Selector::Source(family)], name("peers", family));
             let to = |stem| Match::member([Selector::Destination(family)], name(stem, family));
+            let to_vip = Match::member(socket(family), name("vip-ports", family));
+            let accept_vips = Rule::new([from_peer(), to_vip], [Verdict::Accept.into()]);
+            arriving.push(accept_vips.clone());
+            // A pod with `hostNetwork` may listen at the VIP itself.
+            input.push(accept_vips);
             // A node would pass packets on as its own, from its node ports and tunnels.
             arriving.push(deny([from_peer(), Test::LocalDestination.into()]));
             arriving.push(deny([from_peer(), to("nodes")]));
@@ -81,7 +95,11 @@ impl ExternalFilter {
             sources.put([Datum::from(address)], [Datum::from(address)]);
         }
         self.nodes.iter().filter(is_of_family).for_each(|address| nodes.insert([Datum::from(*address)]));
-        let sets = [("peers", peers), ("nodes", nodes), ("peer-sources", sources)];
+        let mut vips = Set::new(socket(family).map(Selector::field));
+        for &(vip, protocol, port) in self.vip_ports.iter().filter(|(vip, ..)| Family::of(*vip) == family) {
+            vips.insert([Datum::from(vip), Datum::Protocol(protocol), Datum::port(port)]);
+        }
+        let sets = [("peers", peers), ("nodes", nodes), ("peer-sources", sources), ("vip-ports", vips)];
         table.sets.extend(sets.map(|(stem, set)| (name(stem, family), set)));
     }
 
@@ -110,6 +128,10 @@ fn name(stem: &str, family: Family) -> String {
         Family::V4 => format!("{stem}-ipv4"),
         Family::V6 => format!("{stem}-ipv6"),
     }
+}
+
+fn socket(family: Family) -> [Selector; 3] {
+    [Selector::Destination(family), Selector::Protocol, Selector::DestinationPort]
 }
 
 /// Connections to a Service.
