@@ -26,13 +26,18 @@ const VIP: &str = "10.99.0.50";
 const ROUTER: &str = "192.0.2.254";
 const FAR_CLIENT: &str = "198.51.100.1";
 const LAPTOP: &str = "10.99.0.200";
-/// A host's firewall with the rules of `docs/how-to/firewall.md`, and the reverse path filter of firewalld.
+/// A host's firewall with the rules of `docs/how-to/firewall.md`, the reverse path filter of firewalld, and the
+/// rule by which Tailscale restores its marks.
 const FIREWALL: &str = r#"table inet host {
     chain forward {
         type filter hook forward priority 10; policy drop
         iifname "litek8s*" accept
         oifname "litek8s*" ct state established,related accept
         oifname "litek8s*" ct status dnat accept
+    }
+    chain mangle {
+        type filter hook prerouting priority -150
+        ct state established,related meta mark set ct mark & 0xff0000
     }
     chain prerouting {
         type filter hook prerouting priority 10

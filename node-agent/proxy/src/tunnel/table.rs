@@ -16,6 +16,8 @@ use super::reports::Reports;
 const RAW_PRIORITY: i32 = -300;
 /// After connection tracking, before network policy (-190) and DNAT.
 const ARRIVAL_PRIORITY: i32 = -195;
+/// Tailscale overwrites the marks of established connections at -150, and reverse path filters need the sender's.
+const REMARK_PRIORITY: i32 = -149;
 /// After DNAT, and after the reverse path filters of firewalls, which the mark would mislead.
 const MARK_PRIORITY: i32 = 200;
 /// The bit of the conntrack mark by which network policy revokes a connection.
@@ -125,7 +127,10 @@ fn arrivals(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
         Rule::new([has_bits(REVOKED)], [DROP]),
         Rule::new([has_bits(PRESERVE)], [ACCEPT]),
     ];
+    let mut remark = vec![Rule::always(mark_entry_node())];
     for &(family, network) in own {
+        remark
+            .push(Rule::always(Statement::VerdictMap(vec![Selector::Source(family)], name("nodes", family))));
         let of_client = [!is_pod(Selector::Source, family), Match::destination(network)];
         rules.push(Rule::new(of_client, [Statement::VerdictMap(vec![NODE], "senders".to_owned())]));
     }
@@ -134,6 +139,8 @@ fn arrivals(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
     vec![
         ("arrival", Chain::regular(rules)),
         ("inner-prerouting", Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, from_link(goto("arrival")))),
+        ("remark", Chain::regular(remark)),
+        ("remark-prerouting", Chain::filter(Hook::Prerouting, REMARK_PRIORITY, from_link(goto("remark")))),
         ("inner-forward", Chain::filter(Hook::Forward, RAW_PRIORITY, from_link(UNMARK))),
     ]
 }
@@ -144,8 +151,7 @@ fn departures(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
     let (mut departure, mut request) = (Vec::new(), Vec::new());
     for &(family, _) in own {
         let to_pod = || is_pod(Selector::Destination, family);
-        let to_entry = Statement::VerdictMap(vec![Selector::CtMark(ENTRY_NODE)], "entry-nodes".to_owned());
-        departure.push(Rule::new([!to_pod()], [to_entry]));
+        departure.push(Rule::new([!to_pod()], [mark_entry_node()]));
         departure.push(Rule::new(
             [has_bits(PRESERVE), to_pod(), !is_pod(Selector::Source, family)],
             [goto("request")],
@@ -180,6 +186,11 @@ fn departures(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
         ("mark-output", output),
         ("inner-postrouting", Chain::filter(Hook::Postrouting, RAW_PRIORITY, [leaving])),
     ]
+}
+
+/// Gives a packet the mark of the node that has passed its connection on, if one has.
+fn mark_entry_node() -> Statement {
+    Statement::VerdictMap(vec![Selector::CtMark(ENTRY_NODE)], "entry-nodes".to_owned())
 }
 
 /// Whether the conntrack mark has any of these bits.
