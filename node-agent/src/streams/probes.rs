@@ -9,7 +9,6 @@ mod gateway;
 mod host_network;
 mod target_ports;
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +101,7 @@ impl WithProbes {
     async fn targets(&self) -> kube::Result<(Vec<Probe>, Vec<VipAddress>)> {
         let kube = self.client.kube();
         let services: Vec<Service> = list(&kube, Selector::all()).await?;
-        let addresses: Vec<VipAddress> = match list(&kube, Selector::all()).await {
+        let mut addresses: Vec<VipAddress> = match list(&kube, Selector::all()).await {
             Err(kube::Error::Api(status)) if status.is_not_found() => Vec::new(),
             listed => listed?,
         };
@@ -122,13 +121,9 @@ impl WithProbes {
         } else if !(self.forwards)() {
             all.retain(|probe| probe.kind != ProbeKind::ForwardedDns);
         }
-        let mut sources = BTreeMap::new();
-        for address in addresses {
-            if address.spec.node == self.client.node_name() && is_ready(&address) {
-                sources.entry(address.spec.network.clone()).or_insert(address);
-            }
-        }
-        Ok((all, sources.into_values().take(MAX_PROBES / 4).collect()))
+        addresses.retain(|address| address.spec.node == self.client.node_name() && is_ready(address));
+        let networks = if addresses.is_empty() { Vec::new() } else { list(&kube, Selector::all()).await? };
+        Ok((all, gateway::sources(addresses, &networks).take(MAX_PROBES / 4).collect()))
     }
 
     async fn send(&self, mut probe: Probe) -> Probe {

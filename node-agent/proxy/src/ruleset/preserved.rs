@@ -23,7 +23,12 @@ pub(super) fn add_to(skeleton: &mut Table, family: Family) {
     skeleton.sets.insert(name(ADDRESSES, family), Set::new(socket.map(Selector::field)));
     skeleton.sets.insert(name(NODE_PORTS, family), Set::new([Field::Protocol, Field::Port]));
     let mark = |value| [Statement::SetCtMark { mask: PRESERVE, value }];
-    let to_address = Rule::new([Match::member(socket, name(ADDRESSES, family))], mark(PRESERVE));
+    let to_address = || Match::member(socket, name(ADDRESSES, family));
+    // A node connects to a VIP that it holds from that VIP. The pod's node may hold it too, and would drop the packets.
+    let from_address = Match::member(
+        [Selector::Source(family), Selector::Protocol, Selector::DestinationPort],
+        name(ADDRESSES, family),
+    );
     let at_node = [
         Match::member(port, name(NODE_PORTS, family)),
         Test::Family(family).into(),
@@ -32,9 +37,9 @@ pub(super) fn add_to(skeleton: &mut Table, family: Family) {
     let to_port = Rule::new(at_node, mark(PRESERVE));
     let from_link = [Test::Family(family).into(), Match::input(LINK), Test::LocalDestination.into()];
     let rules = [
-        ("prerouting-services", to_address.clone()),
+        ("prerouting-services", Rule::new([to_address()], mark(PRESERVE))),
         ("prerouting-services", Rule::new(from_link, [to_host_pod(family)])),
-        ("output-services", to_address),
+        ("output-services", Rule::new([to_address(), !from_address], mark(PRESERVE))),
         ("prerouting-node-ports", to_port.clone()),
         ("output-node-ports", to_port),
     ];
