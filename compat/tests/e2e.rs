@@ -104,6 +104,8 @@ mod node_death;
 mod oidc;
 #[path = "e2e/open_connections.rs"]
 mod open_connections;
+#[path = "e2e/other_load_balancer.rs"]
+mod other_load_balancer;
 #[path = "e2e/outages.rs"]
 mod outages;
 #[path = "e2e/placement.rs"]

@@ -50,6 +50,7 @@ mod finalizer;
 mod gather;
 mod metrics;
 mod service_cidrs;
+mod service_status;
 mod status;
 
 #[cfg(test)]

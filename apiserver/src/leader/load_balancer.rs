@@ -8,10 +8,11 @@ mod decide;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use litek8s_crds::other_load_balancer::IngressWrites;
 use litek8s_crds::{VipConfig, names};
 use litek8s_machinery::status::Status;
 use litek8s_store::{EventKind, GroupResource, Object, ObjectKey};
@@ -41,6 +42,7 @@ pub(super) struct LoadBalancers {
     tunnels: MissingTunnels,
     /// The Services that have ports on the nodes, or had.
     services: BTreeMap<ObjectKey, Box<Service>>,
+    ingress_writes: Arc<Mutex<IngressWrites>>,
 }
 
 impl LoadBalancers {
@@ -50,6 +52,7 @@ impl LoadBalancers {
             nodes: BTreeMap::new(),
             tunnels: MissingTunnels::default(),
             services: BTreeMap::new(),
+            ingress_writes: Arc::default(),
         }
     }
 
@@ -115,17 +118,31 @@ impl Controller for LoadBalancers {
         let config = ObjectKey::new(GroupResource::new(names::GROUP, "vipconfigs"), "", names::CONFIG_NAME);
         let config = cx.view.get(&config).and_then(|config| parse::<VipConfig>(config));
         let nodes: Vec<&NodeFact> = self.nodes.values().collect();
+        let mut earlier_writes = self.ingress_writes.lock().unwrap_or_else(PoisonError::into_inner);
+        earlier_writes.expire(cx.now);
+        if !decide::is_served(service) {
+            earlier_writes.forget(service.metadata.uid.as_deref().unwrap_or_default());
+        }
         let facts = Facts {
             nodes: &nodes,
             vips_are_default: config.map(|config| config.spec.default_load_balancer),
             endpoint_nodes: decide::is_local(service).then(|| endpoint_nodes(cx, key)),
+            earlier_writes: &earlier_writes,
             now: cx.now,
         };
         let Some(decision) = self.tunnels.decide(service, decide::decide(service, &facts), cx.now) else {
             return Work::default();
         };
         let (api, term, events, object) = (cx.api.clone(), cx.term, self.events.clone(), object.clone());
-        Work::writing(async move { Outcome::of_update(write(&api, term, &events, &object, decision).await) })
+        let changed = decision.new_ingress(service).map(|ingress| (service.clone(), ingress));
+        let (writes, now) = (self.ingress_writes.clone(), cx.now);
+        Work::writing(async move {
+            let result = write(&api, term, &events, &object, decision).await;
+            if let (Ok(()), Some((service, ingress))) = (&result, changed) {
+                writes.lock().unwrap_or_else(PoisonError::into_inner).record(&service, ingress, now);
+            }
+            Outcome::of_update(result)
+        })
     }
 }
 

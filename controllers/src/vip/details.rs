@@ -53,6 +53,8 @@ pub(crate) struct ServiceDetails {
     pub(crate) other_ports: Option<String>,
     /// The annotation of another load balancer that is not followed, because the Service would lose its address.
     pub(crate) ignored: Option<&'static str>,
+    /// Whether it was left to another load balancer.
+    pub(crate) has_yielded: bool,
     pub(crate) has_slice: bool,
     /// Whether a Service proxy forwards from its VIPs to the endpoints of all nodes.
     pub(crate) is_proxied: bool,
@@ -69,6 +71,7 @@ impl Details {
                 ports: ports(service),
                 other_ports: service.annotations().get(names::ANNOTATION_OTHER_PORTS).cloned(),
                 ignored: objects.request(service).and_then(|request| request.ignored),
+                has_yielded: objects.has_yielded(service),
                 has_slice: sliced.contains(&key),
                 is_proxied: is_proxied(service),
             };

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
 use litek8s_crds::extended::VipNetwork;
+use litek8s_crds::other_load_balancer::IngressWrites;
 use litek8s_crds::{VipAddress, VipConfig, VipEndpoint, VipGuard, names};
 use litek8s_daemon::backoff::Backoff;
 use serde::de::DeserializeOwned;
@@ -26,9 +27,9 @@ use super::facts::{AddressFact, Freed};
 use super::gather::{Objects, address};
 use super::guard;
 use super::metrics::VipMetrics;
-use super::report::ServiceReport;
+use super::service_status::{self, Write};
 use super::sharing::Sharers;
-use super::{finalizer, request, status};
+use super::{finalizer, status};
 use crate::runtime::{Recorder, brief};
 
 /// How many requests are in flight at once: a third of the mutating requests that kube-apiserver handles at a time by
@@ -71,6 +72,7 @@ pub(crate) struct Executor {
     /// The `resourceVersion` that each status write has outdated. While the cache still has it, the status there is
     /// not worth comparing with; the watch will report the new one.
     outdated: BTreeMap<String, String>,
+    ingress_writes: IngressWrites,
     /// The details of the decision that is being carried out.
     details: Details,
     /// The Services of its shareable VIPs that stay on their nodes, by UID of the VipAddress.
@@ -87,6 +89,7 @@ impl Executor {
             refused: Backoff::default(),
             untold: Backoff::default(),
             outdated: BTreeMap::new(),
+            ingress_writes: IngressWrites::default(),
             details: Details::default(),
             sharers: BTreeMap::new(),
         }
@@ -316,6 +319,7 @@ impl Executor {
 
     /// Writes the statuses that differ from the present ones.
     async fn statuses(&mut self, decision: &Decision, objects: &Objects, now: Timestamp) {
+        let services = service_status::writes(&decision.services, objects, &mut self.ingress_writes, now);
         let this = &*self;
         let mut writes: Vec<(String, BoxFuture<'_, Told>)> = Vec::new();
         if let (Some(config), Some(report)) = (objects.config(), &decision.config) {
@@ -337,22 +341,14 @@ impl Executor {
                 writes.push(this.status(api, report.name.clone(), cached, json!({}), json!(wanted)));
             }
         }
-        let reports: BTreeMap<&str, &ServiceReport> =
-            decision.services.iter().map(|report| (report.uid.as_str(), report)).collect();
-        for service in &objects.services {
-            let report = service.metadata.uid.as_deref().and_then(|uid| reports.get(uid).copied());
-            if let Some(status) = service_status(report, service, objects, now) {
-                let namespace = service.namespace().unwrap_or_default();
-                let api: Api<Service> = Api::namespaced(this.client.clone(), &namespace);
-                let metadata = json!({ "namespace": namespace, "uid": service.uid() });
-                writes.push(this.status(
-                    api,
-                    service.name_any(),
-                    service.resource_version(),
-                    metadata,
-                    status,
-                ));
-            }
+        let mut ingresses = BTreeMap::new();
+        for Write { service, metadata, status, ingress } in services {
+            let api: Api<Service> =
+                Api::namespaced(this.client.clone(), &service.namespace().unwrap_or_default());
+            let (what, write) =
+                this.status(api, service.name_any(), service.resource_version(), metadata, status);
+            ingresses.extend(ingress.map(|ingress| (what.clone(), (service, ingress))));
+            writes.push((what, write));
         }
         for address in objects.addresses.iter().filter(|one| finalizer::is_missing(one, &this.manager)) {
             let namespace = address.namespace().unwrap_or_default();
@@ -371,7 +367,10 @@ impl Executor {
         self.outdated.retain(|what, _| wanted.contains(what));
         for (what, result) in &told {
             if let Ok(Some(version)) = result {
-                self.outdated.insert(what.clone(), version.clone());
+                let is_new = self.outdated.insert(what.clone(), version.clone()).as_ref() != Some(version);
+                if let Some((service, ingress)) = ingresses.remove(what).filter(|_| is_new) {
+                    self.ingress_writes.record(service, ingress, now);
+                }
             }
             self.untold.note(what, result.is_ok(), Instant::now());
             if let Err(error) = result {
@@ -463,19 +462,6 @@ impl Executor {
             Err(error) => Err(error),
         }
     }
-}
-
-/// The new status of a Service; `None` when the present one is right.
-fn service_status(
-    report: Option<&ServiceReport>,
-    service: &Service,
-    objects: &Objects,
-    now: Timestamp,
-) -> Option<Value> {
-    if !objects.asks(service) {
-        return request::has_condition(service).then(|| json!({}));
-    }
-    status::service(report?, service, objects.request(service).as_ref(), now)
 }
 
 /// The actions by stage. The stages are carried out in order: a pod is guarded before it loses its VIP, and a

@@ -12,7 +12,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use litek8s_crds::extended::{VipGateway, VipNetwork};
-use litek8s_crds::{VipAddress, VipConfig, VipGuard, VipPlacement, VipService, names};
+use litek8s_crds::{VipAddress, VipConfig, VipGuard, VipPlacement, VipService, names, other_load_balancer};
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde_json::json;
 
@@ -76,7 +76,13 @@ impl Objects {
 
     /// What a Service asks of this controller as its load balancer. The annotations of other Services are not ours.
     pub(super) fn request(&self, service: &Service) -> Option<Request> {
-        self.balances(service).then(|| Request::of(service, &self.networks))
+        (self.balances(service) && !self.has_yielded(service)).then(|| Request::of(service, &self.networks))
+    }
+
+    /// Whether a Service was left to another load balancer. It still [asks](Self::asks), so that pods with required
+    /// egress stay guarded.
+    pub(super) fn has_yielded(&self, service: &Service) -> bool {
+        other_load_balancer::has_yielded(service, names::CONDITION_VIPS_READY) && self.balances(service)
     }
 }
 

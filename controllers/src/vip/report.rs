@@ -1,6 +1,6 @@
 //! The status of each object: conditions, and explanations for users.
 
-use litek8s_crds::{VipConfigSpec, VipService};
+use litek8s_crds::{VipConfigSpec, VipService, other_load_balancer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -264,6 +264,11 @@ fn shared_with(own: &Table<'_>, groups: &[&Table<'_>]) -> String {
     listed(names.into_iter().collect()).map(|names| format!("; shared with {names}")).unwrap_or_default()
 }
 
+/// The verdict on a Service that is left to another load balancer.
+pub(super) fn yielded(key: &VipService) -> Verdict {
+    Verdict::new(false, other_load_balancer::REASON, other_load_balancer::message(&key.namespace, &key.name))
+}
+
 fn service(table: &Table<'_>, groups: &[&Table<'_>], allocator: &Allocator<'_>) -> ServiceReport {
     let all = seats(table, groups);
     let (total, seats) = (all.len(), || all.iter().map(|&(_, seat)| seat));
@@ -285,7 +290,9 @@ fn service(table: &Table<'_>, groups: &[&Table<'_>], allocator: &Allocator<'_>) 
     let refused: Vec<String> = refused.collect();
     let outages = || seats().filter_map(|seat| Some((seat, outage(seat, allocator)?)));
     let has_pod_on = |node: &str| table.fact.endpoints.iter().any(|one| one.node.as_deref() == Some(node));
-    let mut verdict = if total == 0 {
+    let mut verdict = if details.is_some_and(|details| details.has_yielded) {
+        yielded(&table.fact.key)
+    } else if total == 0 {
         let message = "the Service lists no address in externalIPs";
         Verdict::new(false, "NoAddresses", message)
     } else if !refused.is_empty() {

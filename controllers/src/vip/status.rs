@@ -55,13 +55,7 @@ pub(super) fn service(
     let generation = service.metadata.generation;
     let wanted = condition(names::CONDITION_VIPS_READY, &report.verdict, generation, before, now);
     let ingress = request.map(|request| ingress(report, service, request));
-    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let present = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
-    // Servers before Kubernetes 1.30 drop `ipMode`.
-    let is_present = |wanted: &Vec<LoadBalancerIngress>| {
-        wanted.iter().map(|one| (&one.ip, &one.ports)).eq(present.iter().map(|one| (&one.ip, &one.ports)))
-    };
-    if before.contains(&wanted) && ingress.as_ref().is_none_or(is_present) {
+    if before.contains(&wanted) && ingress.as_ref().is_none_or(|ingress| has_ingress(service, ingress)) {
         return None;
     }
     let mut status = json!({ "conditions": [wanted] });
@@ -71,9 +65,20 @@ pub(super) fn service(
     Some(status)
 }
 
+/// Whether a Service's status has these entries. Servers before Kubernetes 1.30 drop `ipMode`.
+pub(super) fn has_ingress(service: &Service, wanted: &[LoadBalancerIngress]) -> bool {
+    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    let present = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
+    wanted.iter().map(|one| (&one.ip, &one.ports)).eq(present.iter().map(|one| (&one.ip, &one.ports)))
+}
+
 /// The ports tell the next decision and the proxies who had a port of a shared address first. A Service with an ignored
 /// annotation gets none, because that is how it is recognised.
-fn ingress(report: &ServiceReport, service: &Service, request: &Request) -> Vec<LoadBalancerIngress> {
+pub(super) fn ingress(
+    report: &ServiceReport,
+    service: &Service,
+    request: &Request,
+) -> Vec<LoadBalancerIngress> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).map(|port| PortStatus {
         port: port.port,
         protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()),

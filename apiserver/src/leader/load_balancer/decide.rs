@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PORTS};
+use litek8s_crds::other_load_balancer::{self, IngressWrites};
 use litek8s_crds::service_annotations::{FOREIGN_ADDRESSES, FOREIGN_POOL, first};
 use litek8s_crds::{Port, PortReport, PortReports, PortState};
 use litek8s_machinery::object::condition::{status_of, transition_time};
@@ -85,6 +86,7 @@ pub(super) struct Facts<'a> {
     pub(super) vips_are_default: Option<bool>,
     /// With `externalTrafficPolicy: Local`, the nodes with a ready endpoint.
     pub(super) endpoint_nodes: Option<BTreeSet<String>>,
+    pub(super) earlier_writes: &'a IngressWrites,
     pub(super) now: Timestamp,
 }
 
@@ -107,6 +109,12 @@ pub(super) fn is_concerned(service: &Service) -> bool {
         || has_condition(service, CONDITION_NODE_PORTS)
 }
 
+/// Whether this controller keeps the Service's addresses.
+pub(super) fn is_served(service: &Service) -> bool {
+    has_condition(service, CONDITION_LOAD_BALANCER_PORTS)
+        && !other_load_balancer::has_yielded(service, CONDITION_LOAD_BALANCER_PORTS)
+}
+
 /// Whether only the nodes with an endpoint serve this LoadBalancer.
 pub(super) fn is_local(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| {
@@ -118,7 +126,8 @@ pub(super) fn is_local(service: &Service) -> bool {
 /// The status that the Service should have; `None` if it has it.
 pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
     let (spec, metadata) = (service.spec.as_ref()?, &service.metadata);
-    let key = format!("{}/{}", metadata.namespace.as_deref()?, metadata.name.as_deref()?);
+    let (namespace, name) = (metadata.namespace.as_deref()?, metadata.name.as_deref()?);
+    let key = format!("{namespace}/{name}");
     let ports = |of: fn(&ServicePort) -> Option<Port>| -> Vec<Port> {
         spec.ports.iter().flatten().filter_map(of).collect()
     };
@@ -130,6 +139,15 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
         addresses = serving(&key, spec, &ports, facts);
         verdict =
             conflicts(&key, &ports, facts).or_else(|| Some(readiness(service, !addresses.is_empty(), facts)));
+        // MetalLB removes all addresses while it has none to give.
+        if other_load_balancer::has_yielded(service, CONDITION_LOAD_BALANCER_PORTS)
+            || (addresses != ingress(service)
+                && facts.earlier_writes.is_opposed(service, &addresses, facts.now))
+        {
+            addresses = ingress(service).to_vec();
+            verdict =
+                Some((false, other_load_balancer::REASON, other_load_balancer::message(namespace, name)));
+        }
     } else if facts.vips_are_default == Some(true)
         && spec.type_.as_deref() == Some("LoadBalancer")
         && has_condition(service, CONDITION_LOAD_BALANCER_PORTS)
@@ -259,6 +277,12 @@ fn readiness(service: &Service, served: bool, facts: &Facts<'_>) -> Verdict {
 }
 
 impl Decision {
+    /// The addresses, if they are not those that `service` has.
+    pub(super) fn new_ingress(&self, service: &Service) -> Option<Vec<LoadBalancerIngress>> {
+        let wanted = self.status.load_balancer.as_ref().and_then(|balancer| balancer.ingress.clone());
+        Some(wanted.unwrap_or_default()).filter(|wanted| wanted != ingress(service))
+    }
+
     /// Sets or removes a condition. It keeps its place, and its time while its status stays.
     pub(super) fn set(&mut self, type_: &str, verdict: Option<Verdict>, now: Timestamp) {
         let at = self.status.conditions.iter().flatten().position(|condition| condition.type_ == type_);

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use litek8s_crds::names;
+use litek8s_crds::other_load_balancer::IngressWrites;
 use serde_json::{Value, json};
 
 use super::decide::{Facts, NodeFact, decide};
@@ -31,7 +32,9 @@ fn settle(service: &Value, nodes: &[Value], vips_are_default: Option<bool>, loca
     let nodes: Vec<NodeFact> = nodes.filter_map(|node| NodeFact::of(&node)).collect();
     let nodes: Vec<&NodeFact> = nodes.iter().collect();
     let endpoint_nodes = local.map(|names| names.iter().map(|&name| name.to_owned()).collect());
-    let mut facts = Facts { nodes: &nodes, vips_are_default, endpoint_nodes, now: Timestamp::UNIX_EPOCH };
+    let earlier_writes = &IngressWrites::default();
+    let mut facts =
+        Facts { nodes: &nodes, vips_are_default, endpoint_nodes, earlier_writes, now: Timestamp::UNIX_EPOCH };
     let mut service: Service = serde_json::from_value(service.clone()).unwrap();
     if let Some(decision) = decide(&service, &facts) {
         service.status = Some(decision.status);
