@@ -16,6 +16,8 @@ pub struct Peer {
     pub peer_as: u32,
     /// Our AS number.
     pub local_as: u32,
+    /// The address to connect from; the kernel chooses if `None`.
+    pub source: Option<IpAddr>,
     /// The hold time to offer, in seconds.
     pub hold_time: u16,
     /// The restart time of RFC 4724 in seconds, up to 4095; 0 for no graceful restart.
@@ -29,7 +31,16 @@ pub struct Peer {
 impl Peer {
     /// A peer with the hold time that RFC 4271 suggests, without graceful restart or password.
     pub fn new(address: SocketAddr, peer_as: u32, local_as: u32, identifier: Ipv4Addr) -> Self {
-        Self { address, peer_as, local_as, hold_time: 90, restart_time: 0, password: None, identifier }
+        Self {
+            address,
+            peer_as,
+            local_as,
+            source: None,
+            hold_time: 90,
+            restart_time: 0,
+            password: None,
+            identifier,
+        }
     }
 
     pub(crate) fn is_internal(&self) -> bool {

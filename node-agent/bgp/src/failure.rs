@@ -68,6 +68,18 @@ impl Failure {
         }
     }
 
+    /// Whether the router just takes no session from this address. Routers do so with an unknown neighbour, and for a
+    /// while after a restart of either side.
+    pub fn is_rejection(&self) -> bool {
+        matches!(
+            self,
+            Self::NoAnswer
+                | Self::Refused
+                | Self::Closed
+                | Self::Notification { code: 6, subcode: 3 | 5 | 7 }
+        )
+    }
+
     /// Whether this only follows from `earlier`: after an error in the protocol, routers accept no connection for a while.
     pub(crate) fn follows_from(&self, earlier: &Self) -> bool {
         matches!(self, Self::Closed | Self::Refused | Self::Notification { code: 6, subcode: 5 })

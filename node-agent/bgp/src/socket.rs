@@ -1,11 +1,11 @@
 //! Opens the TCP connection to a router. It never falls back to a connection without the password.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use socket2::{SockAddr, SockAddrStorage, SockRef, TcpKeepalive};
+use socket2::{Domain, SockAddr, SockAddrStorage, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::config::{Password, Peer};
@@ -21,6 +21,9 @@ const HOP_LIMIT: u32 = 255;
 pub(crate) async fn connect(peer: &Peer) -> Result<TcpStream, Failure> {
     let socket = if peer.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     configure(&socket, peer)?;
+    if let Some(source) = peer.source {
+        socket.bind(SocketAddr::new(source, 0))?;
+    }
     if let Some(password) = &peer.password {
         sign(&socket, peer.address, password)
             .map_err(|error| Failure::PasswordUnsupported(error.to_string()))?;
@@ -28,6 +31,15 @@ pub(crate) async fn connect(peer: &Peer) -> Result<TcpStream, Failure> {
     Ok(tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(peer.address))
         .await
         .map_err(|_| Failure::NoAnswer)??)
+}
+
+/// The address from which [`connect`] would connect now. Connecting a UDP socket sends nothing.
+pub(crate) fn source(peer: &Peer) -> Option<IpAddr> {
+    peer.source.or_else(|| {
+        let socket = Socket::new(Domain::for_address(peer.address), Type::DGRAM, None).ok()?;
+        socket.connect(&peer.address.into()).ok()?;
+        Some(socket.local_addr().ok()?.as_socket()?.ip())
+    })
 }
 
 fn configure(socket: &TcpSocket, peer: &Peer) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The task that keeps a session with one router: it connects, moves bytes to and from the [`Session`], and retries. It
 //! decides nothing about routes.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,11 @@ pub struct Status {
     pub session: Option<Result<Established, Failure>>,
     /// How many established sessions have ended.
     pub sessions_lost: u32,
+    /// The local address of the last attempt.
+    pub source: Option<IpAddr>,
+    /// Whether the router is expected to keep the routes of the last session (RFC 4724), which may have been that of an
+    /// earlier speaker. The restart time is not applied.
+    pub is_restarting: bool,
 }
 
 /// The routes to advertise; `None` to end the session for good.
@@ -51,7 +57,8 @@ impl Speaker {
     /// that it has kept from an earlier speaker. Needs a Tokio runtime.
     pub fn spawn(peer: Peer, routes: Routes, changed: Arc<Notify>) -> Self {
         let (routes, wanted) = watch::channel(Some(routes));
-        let (sender, status) = watch::channel(Status::default());
+        let (sender, status) =
+            watch::channel(Status { is_restarting: peer.restart_time > 0, ..Status::default() });
         let span = tracing::info_span!("bgp", router = %peer.address);
         tokio::spawn(run(peer, wanted, Reporter { status: sender, changed }).instrument(span));
         Self { routes, status }
@@ -107,8 +114,19 @@ impl Reporter {
             (Some(Ok(_)), Ok(_)) => {}
             (Some(Err(_)) | None, Ok(_)) => tracing::info!("the BGP session is established"),
         }
+        status.is_restarting = match (&status.session, &session) {
+            (_, Ok(_)) => false,
+            (Some(Ok(ended)), Err(failure)) => ended.restart_time > 0 && *failure == Failure::Closed,
+            (Some(Err(_)) | None, Err(failure)) => status.is_restarting && failure.is_rejection(),
+        };
         self.status.send_replace(Status { session: Some(session), ..status });
         self.changed.notify_one();
+    }
+
+    fn report_source(&self, source: Option<IpAddr>) {
+        if self.status.send_if_modified(|status| std::mem::replace(&mut status.source, source) != source) {
+            self.changed.notify_one();
+        }
     }
 }
 
@@ -133,6 +151,7 @@ async fn attempt(
 ) -> Result<(), Failure> {
     let connect = async {
         sleep(pause).await;
+        reporter.report_source(socket::source(peer));
         socket::connect(peer).await
     };
     let mut stream = tokio::select! {
@@ -186,6 +205,27 @@ async fn exchange(
                 length => session.receive(&buffer[..length], Instant::now().into_std())?,
             },
             () = sleep_until(deadline.map_or_else(Instant::now, Instant::from_std)), if deadline.is_some() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_are_kept_only_after_a_graceful_end_and_until_an_error() {
+        let up = |restart_time| Ok(Established { restart_time, receives_table: false });
+        for (states, is_restarting) in [
+            (vec![up(120), Err(Failure::Closed), Err(Failure::Refused)], true),
+            (vec![up(0), Err(Failure::Closed)], false),
+            (vec![up(120), Err(Failure::HoldTimerExpired), Err(Failure::Closed)], false),
+            (vec![up(120), Err(Failure::Notification { code: 6, subcode: 3 })], false),
+            (vec![up(120), Err(Failure::Closed), Err(Failure::WrongPeerAs(1))], false),
+        ] {
+            let reporter = Reporter { status: watch::Sender::default(), changed: Arc::default() };
+            states.iter().for_each(|state| reporter.report(state.clone()));
+            assert_eq!(reporter.status.borrow().is_restarting, is_restarting, "{states:?}");
         }
     }
 }

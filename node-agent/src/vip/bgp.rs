@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use crate::vip::advertisement::Advertisement;
 pub(crate) use peers::{PeerSource, Peers};
-use status::PeerStatus;
 pub(crate) use status::{Coverage, Sessions};
+use status::{Networks, PeerStatus};
 
 /// The speakers, and what they are given.
 pub(crate) struct Bgp {
@@ -63,9 +63,12 @@ impl Bgp {
             let count = routes.len();
             let state = match config.peer(name, peers) {
                 Ok(peer) => {
-                    // A session whose settings change restarts gracefully.
-                    let is_same_router = before.get(name).is_some_and(|(old, _)| old.address == peer.address);
-                    let running = if is_same_router { before.remove(name) } else { None };
+                    // A session whose settings change restarts gracefully, unless the router sees another neighbour then.
+                    let is_same_session = before.get(name).is_some_and(|(old, speaker)| {
+                        let keeps_source = [None, old.source, speaker.status().source].contains(&peer.source);
+                        old.address == peer.address && keeps_source
+                    });
+                    let running = if is_same_session { before.remove(name) } else { None };
                     let speaker = match running.filter(|(old, _)| *old == peer) {
                         Some((_, speaker)) => {
                             speaker.advertise(routes);
@@ -85,7 +88,8 @@ impl Bgp {
             tokio::spawn(speaker.cease());
         }
         let in_use = self.routes.values().map(|route| route.network.as_str()).collect();
-        self.sessions.update(statuses, &self.source.networks, &in_use, self.source.is_listed(), now);
+        let networks = Networks { all: &self.source.networks, unserved: &self.source.unserved, in_use };
+        self.sessions.update(statuses, &networks, self.source.is_listed(), now);
         self.gauges.set(self.sessions.gauges());
     }
 

@@ -4,6 +4,8 @@
 
 #[path = "bgp/mistakes.rs"]
 mod mistakes;
+#[path = "bgp/page.rs"]
+mod page;
 #[path = "bgp/routers.rs"]
 pub(super) mod routers;
 #[path = "bgp/sharing.rs"]

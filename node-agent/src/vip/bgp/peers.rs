@@ -10,6 +10,7 @@ use kube::ResourceExt;
 use litek8s_bgp::{Password, Peer};
 use litek8s_client::{Client, Object, Selector, Subscription};
 use litek8s_crds::{BgpPeer, BgpPeerSpec, Finding, names};
+use litek8s_plan::{IPVS_INTERFACE, Observed};
 use serde::{Deserialize, Serialize};
 
 use crate::vip::fitness::finding;
@@ -29,6 +30,9 @@ pub(crate) struct PeerConfig {
     password: Option<Password>,
     /// The namespace of the Secret.
     namespace: String,
+    /// The first of `sourceAddresses` that this node has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source: Option<IpAddr>,
 }
 
 impl PeerConfig {
@@ -59,7 +63,13 @@ impl PeerConfig {
             );
             return Err(finding("PasswordMissing", message));
         }
+        if self.source.is_none() && !spec.source_addresses.is_empty() {
+            let message =
+                "the node has none of sourceAddresses in the router's family: add its address there";
+            return Err(finding("NoSourceAddress", message.to_owned()));
+        }
         let mut peer = Peer::new(address, spec.peer_asn, spec.local_asn, self.identifier);
+        peer.source = self.source;
         peer.hold_time = spec.hold_time_seconds;
         peer.restart_time = spec.restart_time_seconds;
         peer.password.clone_from(&self.password);
@@ -104,6 +114,8 @@ pub(crate) struct PeerSource {
     pub(crate) peers: Peers,
     /// The VipNetworks of this node that are advertised; empty until the API has listed them.
     pub(super) networks: BTreeSet<String>,
+    /// Those of them for which no node has a session, as the statuses of their BgpPeers say.
+    pub(super) unserved: BTreeSet<String>,
     client: Client,
     namespace: String,
     objects: OnDemand<BgpPeer>,
@@ -116,6 +128,7 @@ impl PeerSource {
         Self {
             peers,
             networks: BTreeSet::new(),
+            unserved: BTreeSet::new(),
             client,
             namespace,
             objects: OnDemand(None),
@@ -146,16 +159,22 @@ impl PeerSource {
         else {
             return;
         };
+        let networks_of = |peer: &BgpPeer| -> BTreeSet<String> {
+            let (name, family) = (peer.name_any(), is_ipv6(&peer.spec.address));
+            let own = advertised.iter().filter(|(_, ipv6, bgp)| *ipv6 == family && bgp.selects(&name));
+            own.map(|(network, ..)| (*network).to_owned()).collect()
+        };
+        let served = objects.iter().filter(|peer| has_session(peer)).flat_map(|peer| networks_of(peer));
+        self.unserved = &self.networks - &served.collect();
         let mut peers = Peers::new();
         for object in objects.iter().filter(|object| index.is_selected(object.spec.node_selector.as_ref())) {
-            let (name, spec) = (object.name_any(), object.spec.clone());
-            let own = advertised
-                .iter()
-                .filter(|(_, ipv6, bgp)| *ipv6 == is_ipv6(&spec.address) && bgp.selects(&name));
-            let networks: BTreeSet<String> = own.map(|(network, ..)| (*network).to_owned()).collect();
+            let (name, spec, networks) = (object.name_any(), object.spec.clone(), networks_of(object));
             if !networks.is_empty() {
                 let (identifier, namespace) = (identifier(self.client.node_name()), self.namespace.clone());
-                peers.insert(name, PeerConfig { spec, networks, identifier, password: None, namespace });
+                peers.insert(
+                    name,
+                    PeerConfig { spec, networks, identifier, password: None, namespace, source: None },
+                );
             }
         }
         let has_password = peers.values().any(|peer| peer.spec.password_key.is_some());
@@ -167,6 +186,23 @@ impl PeerSource {
         }
         self.peers = peers;
     }
+
+    /// Follows the node's own addresses, also without the API.
+    pub(crate) fn choose_sources(&mut self, observed: &Observed) {
+        let interfaces = || observed.interfaces.iter().filter(|(name, _)| *name != IPVS_INTERFACE);
+        let is_own =
+            |ip: &IpAddr| interfaces().flat_map(|(_, link)| &link.foreign).any(|own| own.addr() == *ip);
+        for PeerConfig { spec, source, .. } in self.peers.values_mut() {
+            let listed = spec.source_addresses.iter().filter(|text| is_ipv6(text) == is_ipv6(&spec.address));
+            *source = listed.filter_map(|text| text.parse().ok()).find(is_own);
+        }
+    }
+}
+
+/// Whether any node has a session with the router.
+fn has_session(peer: &BgpPeer) -> bool {
+    let mut conditions = peer.status.iter().flat_map(|status| &status.conditions);
+    conditions.any(|condition| condition.type_ == names::CONDITION_READY && condition.status == "True")
 }
 
 fn is_ipv6(text: &str) -> bool {

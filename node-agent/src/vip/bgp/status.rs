@@ -14,6 +14,9 @@ use crate::vip::fitness::finding;
 /// How long a VipNetwork may be without a session before its VIPs leave the node. When a router resets all sessions, they
 /// would otherwise move to the node that reconnects first.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same during a graceful restart: half the restart time, and at most this. The controller grants a silent agent the
+/// other half.
+const MAX_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many sessions the Lease lists.
 const MAX_REPORTED: usize = 64;
 
@@ -24,17 +27,27 @@ pub(super) struct PeerStatus {
     networks: BTreeSet<String>,
     routes: usize,
     sessions_lost: u32,
+    /// How long the router is trusted to forward without a session.
+    restart_timeout: Duration,
 }
 
 impl PeerStatus {
     /// `speaker` is its state, or why there is none.
     pub(super) fn new(config: &PeerConfig, speaker: Result<Status, Finding>, routes: usize) -> Self {
-        let sessions_lost = speaker.as_ref().map_or(0, |status| status.sessions_lost);
+        let Status { sessions_lost, source, is_restarting, .. } = speaker.clone().unwrap_or_default();
+        let restart_time = if is_restarting { config.spec.restart_time_seconds } else { 0 };
+        let restart_timeout = MAX_RESTART_TIMEOUT.min(Duration::from_secs(restart_time.into()) / 2);
         let session = match speaker.map(|status| status.session) {
             Err(problem) => BgpSession::new(false, 0, Some(problem)),
             Ok(None) => BgpSession::new(false, config.spec.restart_time_seconds, None),
             Ok(Some(Err(failure))) => {
-                BgpSession::new(false, 0, Some(finding(failure.reason(), failure.to_string())))
+                let message = match source.filter(|_| failure.is_rejection()) {
+                    Some(source) => {
+                        format!("{failure} (the node connects from {source}; see sourceAddresses)")
+                    }
+                    None => failure.to_string(),
+                };
+                BgpSession::new(false, 0, Some(finding(failure.reason(), message)))
             }
             Ok(Some(Ok(established))) => {
                 let problem = if established.receives_table {
@@ -59,7 +72,7 @@ impl PeerStatus {
             }
         };
         let routes = if session.established { routes } else { 0 };
-        Self { session, networks: config.networks.clone(), routes, sessions_lost }
+        Self { session, networks: config.networks.clone(), routes, sessions_lost, restart_timeout }
     }
 }
 
@@ -74,26 +87,44 @@ pub(crate) enum Coverage {
     Lost(Finding),
 }
 
+/// The advertised VipNetworks of this node.
+pub(super) struct Networks<'a> {
+    pub(super) all: &'a BTreeSet<String>,
+    /// Those for which no node has a session.
+    pub(super) unserved: &'a BTreeSet<String>,
+    /// Those with a VIP on this node.
+    pub(super) in_use: BTreeSet<&'a str>,
+}
+
+/// A VipNetwork without a session.
+#[derive(Debug)]
+struct Uncovered {
+    coverage: Coverage,
+    since: Instant,
+    /// Since when its VIPs have had a reason to leave; `None` while no other node could advertise them either.
+    movable_since: Option<Instant>,
+    /// When `coverage` changes by itself.
+    deadline: Option<Instant>,
+}
+
 /// The states of all peers.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     peers: BTreeMap<String, PeerStatus>,
-    /// The VipNetworks without a session, and since when.
-    uncovered: BTreeMap<String, (Coverage, Instant)>,
+    uncovered: BTreeMap<String, Uncovered>,
 }
 
 impl Sessions {
-    /// Of the advertised `networks`, those `in_use` have a VIP on this node. `is_listed`: the peers are those of the API.
+    /// `is_listed`: the peers are those of the API.
     pub(super) fn update(
         &mut self,
         peers: BTreeMap<String, PeerStatus>,
-        networks: &BTreeSet<String>,
-        in_use: &BTreeSet<&str>,
+        networks: &Networks<'_>,
         is_listed: bool,
         now: Instant,
     ) {
         let before = std::mem::take(&mut self.uncovered);
-        for network in networks {
+        for network in networks.all {
             let own = || peers.iter().filter(|(_, peer)| peer.networks.contains(network));
             if own().any(|(_, peer)| peer.session.established) {
                 continue;
@@ -108,35 +139,45 @@ impl Sessions {
                 None => "the BgpPeers or their Secret cannot be listed; see the agent's log".to_owned(),
             };
             let problem = finding("NoBgpSession", format!("no BGP session: {cause}"));
-            let since = before.get(network).map_or(now, |(_, since)| *since);
-            let coverage = match now < since + RECONNECT_TIMEOUT {
-                true if is_connecting || !is_listed => Coverage::Connecting,
-                true if in_use.contains(network.as_str()) => Coverage::Interrupted(problem),
-                true | false => Coverage::Lost(problem),
+            let earlier = before.get(network);
+            let since = earlier.map_or(now, |earlier| earlier.since);
+            // VIPs that stay keep their connections through a router's restart of any length.
+            let is_movable = own().next().is_none() || !networks.unserved.contains(network);
+            let movable_since =
+                is_movable.then(|| earlier.and_then(|earlier| earlier.movable_since).unwrap_or(now));
+            let restart_end = since + own().map(|(_, peer)| peer.restart_timeout).max().unwrap_or_default();
+            let lost_at = movable_since.map(|movable| restart_end.max(movable + RECONNECT_TIMEOUT));
+            let (coverage, deadline) = if (is_connecting || !is_listed) && now < since + RECONNECT_TIMEOUT {
+                (Coverage::Connecting, Some(since + RECONNECT_TIMEOUT))
+            } else if networks.in_use.contains(network.as_str())
+                && lost_at.is_none_or(|lost_at| now < lost_at)
+            {
+                (Coverage::Interrupted(problem), lost_at)
+            } else {
+                (Coverage::Lost(problem), None)
             };
-            self.uncovered.insert(network.clone(), (coverage, since));
+            self.uncovered.insert(network.clone(), Uncovered { coverage, since, movable_since, deadline });
         }
         self.peers = peers;
     }
 
     /// `None` for a network that has a session, or needs none.
     pub(crate) fn coverage(&self, network: &str) -> Option<&Coverage> {
-        self.uncovered.get(network).map(|(coverage, _)| coverage)
+        self.uncovered.get(network).map(|network| &network.coverage)
     }
 
     /// The VipNetworks that the node cannot serve.
     pub(crate) fn lost(&self) -> BTreeMap<&str, &Finding> {
-        let lost = self.uncovered.iter().filter_map(|(network, (coverage, _))| match coverage {
+        let lost = self.uncovered.iter().filter_map(|(network, state)| match &state.coverage {
             Coverage::Lost(problem) => Some((network.as_str(), problem)),
             Coverage::Connecting | Coverage::Interrupted(_) => None,
         });
         lost.collect()
     }
 
-    /// When the next network counts as lost.
+    /// When the coverage of a network changes next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let waiting = self.uncovered.values().filter(|(coverage, _)| !matches!(coverage, Coverage::Lost(_)));
-        waiting.map(|(_, since)| *since + RECONNECT_TIMEOUT).min()
+        self.uncovered.values().filter_map(|network| network.deadline).min()
     }
 
     /// The annotation of the Lease.
@@ -169,26 +210,4 @@ impl Sessions {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn vips_outlast_a_short_interruption_and_one_session_is_enough() {
-        let (mut sessions, start) = (Sessions::default(), Instant::now());
-        let networks = BTreeSet::from(["routed".to_owned()]);
-        let mut is_lost = |second, established: [bool; 2], in_use: &[&str]| {
-            let peers = ["a", "b"].into_iter().zip(established).map(|(name, established)| {
-                let problem = (!established).then(|| finding("Refused", String::new()));
-                let session = BgpSession::new(established, 0, problem);
-                (name.to_owned(), PeerStatus { session, networks: networks.clone(), ..PeerStatus::default() })
-            });
-            let now = start + Duration::from_secs(second);
-            sessions.update(peers.collect(), &networks, &in_use.iter().copied().collect(), true, now);
-            !sessions.lost().is_empty()
-        };
-        assert!(is_lost(0, [false, false], &[]), "a node without VIPs gets none");
-        assert!(!is_lost(10, [false, true], &["routed"]));
-        assert!(!is_lost(20, [false, false], &["routed"]) && !is_lost(24, [false, false], &["routed"]));
-        assert!(is_lost(25, [false, false], &["routed"]));
-    }
-}
+mod tests;

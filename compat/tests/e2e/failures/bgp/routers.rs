@@ -23,6 +23,13 @@ pub(crate) fn start(
     Background::start(command)
 }
 
+/// Starts the nodes' router after it was killed. It keeps the kernel's routes until it has learned them again.
+pub(super) fn restart(cluster: &Cluster, program: &str, configuration: &str) -> Result<Background> {
+    let mut command = cluster.lab.command(&Member::Outside, SCRIPT)?;
+    command.args([program, configuration, "restarted"]);
+    Background::start(command)
+}
+
 /// An external peer, in AS 4200000000.
 pub(super) fn bird(cluster: &Cluster) -> Result<Background> {
     let mut text = format!("protocol static {{ ipv4; route {EXPORTED} blackhole; }}\n");
