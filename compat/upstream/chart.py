@@ -39,7 +39,6 @@ def beside_a_pod_network(release: Release) -> None:
         step(check, release)
     step(bgp.advertised, release)
     step(gateway_clients.default_route, release)
-    step(gateway_clients.ebpf_routing, release)
     step(checks.controllers_restart, release)
     step(shared_address, release)
     step(checks.upgrade, release, "policy.enabled=true")
@@ -68,11 +67,12 @@ def as_the_pod_network(release: Release) -> None:
 
 
 def one_node(release: Release) -> None:
-    """Upgrade, uninstallation and a new installation on one node."""
+    """Upgrade, uninstallation, a new installation and eBPF routing on one node."""
     release.cluster.add_nodes(1)
     step(Release.install, release)
     for check in (checks.pod_network, checks.ingress, checks.upgrade, checks.uninstall, checks.reinstall):
         step(check, release)
+    step(gateway_clients.ebpf_routing, release)
     step(checks.cleanup_by_hand, release)
 
 
