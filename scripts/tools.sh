@@ -94,6 +94,12 @@ debian_packages() {
 		depmod kmod
 		wg wireguard-tools
 	END
+    # For kube-proxy in the virtual machine. Until Debian 12, virtiofsd is a part of qemu.
+    if [ "$1" = vm ]; then
+        have ipset || missing+=(ipset)
+        have mke2fs || missing+=(e2fsprogs)
+        have /usr/libexec/virtiofsd || grep -qs '^1[12]\.' /etc/debian_version || missing+=(virtiofsd)
+    fi
     # A cluster of upstream's programs, and the image for it.
     [ "$1" != upstream ] || while read -r program package; do
         have "$program" || missing+=("$package")

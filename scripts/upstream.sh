@@ -2,6 +2,7 @@
 # Runs the tests that need upstream's programs. Without arguments: the comparison of the API servers and of the nodes, beside the chart.
 #   upstream.sh api [ARGUMENT...]     only compat/upstream/differential.py
 #   upstream.sh chart [ARGUMENT...]   only compat/upstream/chart.py, which needs root
+#   upstream.sh vm                    only compat/upstream/matrix_in_vm.py, with a release build (or LITEK8S_BIN); needs root
 #   upstream.sh node                  only compat/upstream/node.py, which needs root
 #   upstream.sh oidc                  only compat/upstream/oidc.py
 set -euo pipefail
@@ -9,7 +10,7 @@ cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONPATH="$PWD/compat" PYTHONDONTWRITEBYTECODE=1
 part=${1:-all}
-[[ $part =~ ^(all|api|chart|node|oidc)$ ]] || die "usage: upstream.sh [api|chart|node|oidc [ARGUMENT...]]"
+[[ $part =~ ^(all|api|chart|vm|node|oidc)$ ]] || die "usage: upstream.sh [api|chart|vm|node|oidc [ARGUMENT...]]"
 [ $# = 0 ] || shift
 [[ $part = api || $part = oidc ]] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
 
@@ -18,6 +19,11 @@ for program in upstream/bin/{etcd,kube-apiserver,kube-controller-manager,kube-sc
     [ -x ".tools/$program" ] ||
         die "no ${program##*/}: install micromamba, which gets it from conda-forge, or put it into .tools/${program%/*}"
 done
+if [ "$part" = vm ]; then
+    scripts/tools.sh vm
+    [ -n "${LITEK8S_BIN:-}" ] || cargo build --quiet --locked --release -p litek8s
+    exec python3 compat/upstream/matrix_in_vm.py "${LITEK8S_BIN:-$(scripts/target-dir.sh)/release/litek8s}"
+fi
 if [ -z "${LITEK8S_BIN:-}" ]; then
     cargo build --quiet --locked -p litek8s-features -p litek8s
     LITEK8S_BIN=$(scripts/target-dir.sh)/debug/litek8s

@@ -36,6 +36,7 @@ class Settings:
     # After how long Kubernetes takes a silent node for lost. By default never, so that nothing can rely on it.
     node_grace_period: str = "1h"
     kubelet_flags: tuple[str, ...] = ()
+    proxy_flags: tuple[str, ...] = ()
     # Whether all networks have IPv6 too. That of `pod_network` has not.
     dual_stack: bool = False
 
@@ -179,7 +180,7 @@ class UpstreamCluster(Cluster):
             TOOLS / "kubelet/bin/kube-proxy",
             f"--kubeconfig={self._write_kubeconfig('system:kube-proxy', node.directory / 'kube-proxy.conf')}",
             *(f"--proxy-mode={self.settings.proxy_mode}", f"--cluster-cidr={self.settings.families(PODS, PODS_V6)}"),
-            *("--conntrack-max-per-core=0", "--oom-score-adj=0"),
+            *("--conntrack-max-per-core=0", "--oom-score-adj=0", *self.settings.proxy_flags),
         )
 
     def restart_proxies(self) -> None:

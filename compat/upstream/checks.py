@@ -85,7 +85,9 @@ def egress(release: Release) -> None:
     cluster = release.cluster
     release.expose("out", "out", labels={"netwrangler.dev/egress": "required"})
     eventually("the node to know of it", lambda: cluster.nodes["node-1"].shell(GUARD_IS_LOADED))
-    ask = f"timeout 1 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME 2>/dev/null | grep -q 203.0.113"
+    ask = (
+        f"timeout {5 * INTERVAL:.0f} wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME 2>/dev/null | grep -q 203.0.113"
+    )
     with mirror(cluster.client.network) as seen:
 
         def expect_seen(source: str, path: str) -> None:
