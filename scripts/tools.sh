@@ -73,13 +73,11 @@ debian_packages() {
 		buildah buildah
 		chromium chromium
 		dbus-daemon dbus-daemon
-		dig bind9-dnsutils
 		faketime faketime
 		/usr/lib/cni/bridge containernetworking-plugins
 		iptables iptables
 		openssl openssl
 		setpriv util-linux
-		zbarimg zbar-tools
 	END
     # Containers of the tests are made of it. Debian's other busybox has the same path, and needs libraries.
     [[ $1 != test && $1 != vm && $1 != install && $1 != upstream ]] || is_static /bin/busybox || missing+=(busybox-static)
@@ -92,7 +90,9 @@ debian_packages() {
 		qemu-system-x86_64 qemu-system-x86
 		cpio cpio
 		depmod kmod
+		dig bind9-dnsutils
 		wg wireguard-tools
+		zbarimg zbar-tools
 	END
     # For kube-proxy in the virtual machine. Until Debian 12, virtiofsd is a part of qemu.
     if [ "$1" = vm ]; then
@@ -297,6 +297,15 @@ routers() {
     mv "$scratch/routers" .tools/routers
 }
 
+# A third router, for the benchmark: unpacked too.
+gobgp() {
+    [ -e .tools/gobgp ] && return 0
+    say "downloading gobgpd"
+    (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root gobgpd)
+    dpkg-deb -x "$scratch"/gobgpd_*.deb "$scratch/gobgp"
+    mv "$scratch/gobgp/usr/bin" .tools/gobgp
+}
+
 # A real registry: unpacked, not installed, for its service would start.
 registry() {
     [ -x .tools/bin/docker-registry ] && return 0
@@ -480,7 +489,7 @@ test | vm)
     debian_kernel
     apparmor_parser
     port_mapper
-    [ "$1" != vm ] || { nfs_programs; python3 scripts/images.py busybox; }
+    [ "$1" != vm ] || { nfs_programs; reference_tunnel; python3 scripts/images.py busybox; }
     ;;
 bench | upstream)
     python3 scripts/images.py busybox
@@ -489,7 +498,7 @@ bench | upstream)
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { reference_keepalived; traefik; python3 scripts/images.py csi nginx; }
+    [ "$1" != bench ] || { reference_keepalived; gobgp; traefik; python3 scripts/images.py csi nginx; }
     ;;
 esac
 say "tools: kubectl $kubectl_version, helm $helm_version, cargo-nextest $nextest_version, cargo-deny $deny_version"

@@ -35,8 +35,10 @@ enum Part {
     Vip,
     /// Dev clusters whose nodes die, also with the leading controllers or API server (needs root).
     Failover,
-    /// A dev cluster behind BIRD, whose VIP's agent restarts (needs root).
+    /// A dev cluster behind BIRD, while an agent and the router restart (needs root).
     Bgp,
+    /// The same behind gobgpd.
+    Gobgp,
     /// Three API servers whose leaders die and are stopped (needs root).
     Ha,
     /// Dev clusters of nodes behind NATs: pods that talk, and paths that change (needs root); a thousand nodes on paper.
@@ -61,6 +63,7 @@ impl Part {
             Self::Vip => ("vip", "virtual IPs"),
             Self::Failover => ("failover", "the VIP of a node that dies"),
             Self::Bgp => ("bgp", "a VIP that is advertised by BGP"),
+            Self::Gobgp => ("gobgp", "a VIP that is advertised to gobgpd"),
             Self::Ha => ("ha", "several API servers"),
             Self::Mesh => ("mesh", "the mesh"),
             Self::ClientAddress => ("client-address", "keeping the client's address"),
@@ -73,7 +76,7 @@ impl Part {
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
-    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Sites, Part::QuietSites, Part::Vip, Part::Bgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::ClientAddress, Part::PolicyCompiler])]
+    #[arg(long = "part", value_enum, default_values_t = [Part::Api, Part::RealObjects, Part::AddOns, Part::Scale, Part::Sites, Part::QuietSites, Part::Vip, Part::Bgp, Part::Gobgp, Part::Ha, Part::ApiVip, Part::Mesh, Part::ClientAddress, Part::PolicyCompiler])]
     parts: Vec<Part>,
     /// The litek8s binary to measure.
     #[arg(long, default_value = "target/dist/litek8s")]
@@ -102,7 +105,7 @@ struct Options {
     /// Clusters whose median is taken in the mesh scenario.
     #[arg(long, default_value_t = 10)]
     clusters: usize,
-    /// Deaths of a node in each case of the parts `failover` and `api-vip`; restarts in the part `bgp`.
+    /// Deaths of a node in each case of the parts `failover` and `api-vip`; restarts in the parts `bgp` and `gobgp`.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
@@ -175,7 +178,10 @@ async fn main() -> anyhow::Result<()> {
                 scenario::moves(&mut report, &binary).await?;
             }
             Part::Failover => scenario::failover(&mut report, &binary, options.rounds).await?,
-            Part::Bgp => scenario::bgp(&mut report, &binary, options.rounds).await?,
+            Part::Bgp => scenario::bgp(&mut report, &binary, scenario::Router::Bird, options.rounds).await?,
+            Part::Gobgp => {
+                scenario::bgp(&mut report, &binary, scenario::Router::Gobgp, options.rounds).await?
+            }
             Part::Ha => scenario::ha(&mut report, &binary).await?,
             Part::PolicyCompiler => scenario::policy_compiler(&mut report)?,
             Part::ClientAddress => {

@@ -29,7 +29,7 @@ mod wireguard_go;
 pub(crate) use add_ons::add_ons;
 pub(crate) use api::api;
 pub(crate) use api_vip::api_vip;
-pub(crate) use bgp::bgp;
+pub(crate) use bgp::{Router, bgp};
 pub(crate) use client_address::client_address;
 pub(crate) use failover::failover;
 pub(crate) use ha::ha;

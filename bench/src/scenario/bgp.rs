@@ -1,4 +1,7 @@
-//! What a client behind BIRD sees of a VIP that is advertised by BGP, while its agent restarts and when its node dies.
+//! What a client sees of a VIP that is advertised by BGP, while its agent or the router restarts, and when its node dies.
+
+mod connections;
+mod router;
 
 use std::path::Path;
 use std::process::Child;
@@ -13,12 +16,16 @@ use crate::client::{Connection, Target as Server};
 use crate::report::{Report, Target};
 use crate::scenario::moves::count;
 use crate::scenario::objects::{self, PORT, SUITE};
+use connections::OpenConnections;
+pub(crate) use router::Router;
 
 const NODES: u8 = 3;
 const VIP: &str = "198.19.0.10";
 const ROUTER: &str = "192.0.2.254";
 /// How long no agent runs, and how long the next one runs before it is ended too.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long every fifth restart of the router takes.
+const LONG_PAUSE: Duration = Duration::from_secs(8);
 /// How long it takes until sessions have followed a change, and neighbours monitor a new holder.
 const SETTLED: Duration = Duration::from_secs(3);
 
@@ -33,28 +40,37 @@ impl Drop for Counterpart {
     }
 }
 
-/// Restarts the holder's agent `rounds` times, and as a control once without graceful restart.
+/// Restarts the holder's agent and the router `rounds` times each, and as a control the agent once without graceful restart.
 ///
 /// # Errors
 /// If the cluster or the router does not start, or the VIP does not come back.
-pub(crate) async fn bgp(report: &mut Report, binary: &Path, rounds: u32) -> anyhow::Result<()> {
+pub(crate) async fn bgp(
+    report: &mut Report,
+    binary: &Path,
+    router: Router,
+    rounds: u32,
+) -> anyhow::Result<()> {
+    let name = router.name();
     report.note(format!(
-        "Three nodes and BIRD, with default timers. The holder's agent gets SIGTERM and SIGKILL in turns, {rounds} times, and \
-         is started a second after its end. A client on the router sends an HTTP request every 5 ms, each on a new \
-         connection; one that fails or takes a second counts as lost."
+        "Three nodes and {name}, with default timers. The holder's agent gets SIGTERM and SIGKILL in turns, {rounds} times, and \
+         is started a second after its end. Then the router's processes are killed {rounds} times, and restarted gracefully \
+         after a second, every fifth time after eight. A client on the router sends an HTTP request every 5 ms, each on a new \
+         connection; one that fails or takes a second counts as lost. It also keeps {} connections busy.",
+        connections::COUNT
     ));
     let (layout, program) = (Layout::lan(NODES), binary.to_owned());
-    let lab = Lab::up(LabOptions { name: "benchbgp".to_owned(), layout, program, suite: true, disks: None })
+    let lab = Lab::up(LabOptions { name: format!("bench{name}"), layout, program, suite: true, disks: None })
         .await?;
     let result =
-        measure(report, &lab, rounds).await.with_context(|| litek8s_lab::logs(lab.topology().name()));
+        measure(report, &lab, router, rounds).await.with_context(|| litek8s_lab::logs(lab.topology().name()));
     lab.down()?;
     result
 }
 
-async fn measure(report: &mut Report, lab: &Lab, rounds: u32) -> anyhow::Result<()> {
+async fn measure(report: &mut Report, lab: &Lab, router: Router, rounds: u32) -> anyhow::Result<()> {
     let mut connection = Server::from_kubeconfig(&lab.kubeconfig())?.connect().await?;
-    let _counterparts = (start_counterparts(lab)?, Answerers::start(lab, VIP)?);
+    let _counterparts = (start_web_servers(lab)?, Answerers::start(lab, VIP)?);
+    let mut process = router.start(lab, false)?;
     publish(&mut connection).await?;
     let cases = [
         ("without graceful restart, once", 0, 1, Target::None),
@@ -63,33 +79,31 @@ async fn measure(report: &mut Report, lab: &Lab, rounds: u32) -> anyhow::Result<
     for (name, restart_time, rounds, target) in cases {
         let patch = json!({"spec": {"restartTimeSeconds": restart_time}});
         objects::merge(&mut connection, &format!("{SUITE}/bgppeers/router"), &patch).await?;
+        tokio::time::sleep(PAUSE).await;
+        router::await_sessions(lab).await?;
         let node = settled_holder(&mut connection).await?;
-        let traffic = Traffic::start(lab, &Member::Outside, &format!("http://{VIP}:{PORT}/"), None)?;
+        let clients = Clients::start(lab, &node)?;
         for (_, signal) in (0..rounds).zip([Signal::SIGTERM, Signal::SIGKILL].into_iter().cycle()) {
             lab.signal(Role::Agent, &node, signal)?;
             objects::until("the agent to end", async || Ok(!lab.process(Role::Agent, &node)?.alive()))
                 .await?;
             tokio::time::sleep(PAUSE).await;
             lab.start(&node).await?;
+            router::await_sessions(lab).await?;
             tokio::time::sleep(PAUSE).await;
         }
-        traffic.await_answers(1)?;
-        let (late, (answered, failed)) = (traffic.late(), traffic.stop());
-        report.add(
-            format!("an agent restarts, {name}: answered"),
-            count(answered),
-            "requests",
-            Target::None,
-            None,
-        );
-        report.add(
-            format!("an agent restarts, {name}: lost"),
-            count(failed.len() + late),
-            "requests",
-            target,
-            None,
-        );
+        clients.report(report, &format!("an agent restarts, {name}"), target)?;
     }
+
+    let clients = Clients::start(lab, &settled_holder(&mut connection).await?)?;
+    for round in 0..rounds {
+        drop(process);
+        tokio::time::sleep(if round % 5 == 0 { LONG_PAUSE } else { PAUSE }).await;
+        process = router.start(lab, true)?;
+        router::await_sessions(lab).await?;
+        tokio::time::sleep(PAUSE).await;
+    }
+    clients.report(report, "the router restarts", Target::AtMost(0.0))?;
 
     let node = settled_holder(&mut connection).await?;
     let observer = Observer::start(lab, VIP)?;
@@ -101,14 +115,28 @@ async fn measure(report: &mut Report, lab: &Lab, rounds: u32) -> anyhow::Result<
     Ok(())
 }
 
-/// BIRD, and a web server on each node.
-fn start_counterparts(lab: &Lab) -> anyhow::Result<Vec<Counterpart>> {
-    let neighbours = (1..=NODES).map(|number| {
-        format!("protocol bgp {{ local as 64512; neighbor 192.0.2.{number} as 64513; passive; ipv4 {{ import all; export none; }}; }}")
-    });
-    let mut router = lab.command(&Member::Outside, "scripts/router.sh")?;
-    let mut counterparts =
-        vec![Counterpart(router.arg("bird").arg(neighbours.collect::<Vec<_>>().join("\n")).spawn()?)];
+/// New connections to the VIP, and open ones.
+struct Clients(Traffic, OpenConnections);
+
+impl Clients {
+    fn start(lab: &Lab, holder: &Member) -> anyhow::Result<Self> {
+        let traffic = Traffic::start(lab, &Member::Outside, &format!("http://{VIP}:{PORT}/"), None)?;
+        Ok(Self(traffic, OpenConnections::start(lab, holder)?))
+    }
+
+    fn report(self, report: &mut Report, what: &str, target: Target) -> anyhow::Result<()> {
+        let Self(traffic, open) = self;
+        traffic.await_answers(1)?;
+        let (late, (answered, failed)) = (traffic.late(), traffic.stop());
+        report.add(format!("{what}: answered"), count(answered), "requests", Target::None, None);
+        report.add(format!("{what}: lost"), count(failed.len() + late), "requests", target, None);
+        report.add(format!("{what}: broken"), count(open.stop()?), "connections", target, None);
+        Ok(())
+    }
+}
+
+fn start_web_servers(lab: &Lab) -> anyhow::Result<Vec<Counterpart>> {
+    let mut counterparts = Vec::new();
     for node in lab.topology().nodes() {
         let mut server = lab.command(&node, &lab.program().to_string_lossy())?;
         server.args(["dev", "respond", "--name", &node.to_string(), "--port", &PORT.to_string()]);
@@ -118,8 +146,9 @@ fn start_counterparts(lab: &Lab) -> anyhow::Result<Vec<Counterpart>> {
 }
 
 async fn publish(connection: &mut Connection) -> anyhow::Result<()> {
+    // The control comes first: gobgpd goes on keeping the routes of a neighbour that has once offered graceful restart.
     let peer = json!({"apiVersion": "netwrangler.dev/v1", "kind": "BgpPeer", "metadata": {"name": "router"},
-        "spec": {"address": ROUTER, "peerASN": 64_512, "localASN": 64_513}});
+        "spec": {"address": ROUTER, "peerASN": 64_512, "localASN": 64_513, "restartTimeSeconds": 0}});
     let mut network = objects::network("routed", ROUTER, "198.19.0.0/24");
     (network["spec"]["interface"], network["spec"]["bgp"]) = (json!("eth0"), json!({}));
     for (kind, object) in [("vipconfigs", objects::config()), ("bgppeers", peer), ("vipnetworks", network)] {
