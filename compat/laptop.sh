@@ -14,5 +14,7 @@ up() {
     wg-quick up /run/wg0.conf >&2
     exec sleep 1d
 }
-export -f resolvconf ip up
+export -f resolvconf up
+# The virtual machine is there for the kernel's WireGuard.
+[ -n "${LITEK8S_IN_VM:-}" ] || export -f ip
 exec unshare --pid --mount-proc --kill-child bash -ec 'up "$0"' "$1"

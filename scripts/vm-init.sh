@@ -10,6 +10,8 @@ fi
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
+busybox ln -s /proc/self/fd /dev/fd
+busybox ln -s fd/0 /dev/stdin
 mount -t tmpfs run /run
 mount -o X-mount.mkdir -t tmpfs shm /dev/shm
 [ ! -x "$LITEK8S_BIN" ] || mount -t cgroup2 -o nsdelegate cgroup2 /sys/fs/cgroup

@@ -27,10 +27,13 @@ if [ "${1:-}" = --containers ]; then
     modules+=(loop)
 elif [ "${1:-}" = --clusters ]; then
     shift
-    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: client_address:: containers::vm::
+    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
+        failures::peers::a_peer
     target=e2e memory=4096 processors=2 patience=3600
     programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
-    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4 loop vxlan nft_limit nf_log_syslog)
+    # For servers behind NAT, laptops and VPN providers.
+    programs+=(bash date dig dirname head readlink realpath sed sort stat timeout unshare wc wg-quick zbarimg)
+    modules+=(nfnetlink_log nft_log nft_numgen nfsd nfsv4 loop vxlan nft_limit nf_log_syslog softdog)
 fi
 vm=.tools/vm
 release=$(basename "$vm"/lib/modules/*)
@@ -79,7 +82,11 @@ if [ "$target" = e2e ]; then
     done
     cp .tools/nfs/lib/* "$root/usr/lib"
     cp -r .tools/nfs/etc "$root"
-    mkdir -p "$root$(pwd -P)/compat"
+    bring "$(pwd -P)/.tools/bin/wireguard-go"
+    bring "$(pwd -P)/compat/laptop.sh"
+    bring /usr/bin/python3
+    # What Python and zbarimg load at run time.
+    (cd / && cp -a --parents usr/lib/python3.* usr/lib/*/ImageMagick-*/modules-*/coders/pnm.* "$root")
     cp -r --parents "$(pwd -P)/docs/samples" "$root"
 fi
 # A client of an API does not start without certificate authorities.
