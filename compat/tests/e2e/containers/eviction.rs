@@ -200,11 +200,15 @@ pub(super) async fn mount_disk(cluster: &Cluster, options: &str) -> Result<Strin
 
 /// Replaces the node's agent by one with this `--eviction-hard`.
 pub(super) fn restart_agent(cluster: &Cluster, thresholds: &str, log: &Path) -> Result<Background> {
+    restart_agent_with(cluster, &["--eviction-hard", thresholds], log)
+}
+
+pub(super) fn restart_agent_with(cluster: &Cluster, flags: &[&str], log: &Path) -> Result<Background> {
     let pid = cluster.lab.process(Role::Agent, &NODE)?.running.pid;
     let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     cluster.lab.kill(Role::Agent, &NODE)?;
     let (mut command, log) = (cluster.lab.exec(&NODE, "env"), File::create(log)?);
-    command.args(line.split_terminator('\0')).args(["--eviction-hard", thresholds]);
+    command.args(line.split_terminator('\0')).args(flags);
     command.stdout(log.try_clone()?).stderr(log);
     Background::start(command)
 }

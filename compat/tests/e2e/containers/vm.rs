@@ -3,6 +3,8 @@
 
 #[path = "vm/cgroups.rs"]
 mod cgroups;
+#[path = "vm/fencing.rs"]
+mod fencing;
 #[path = "vm/nfs.rs"]
 mod nfs;
 
@@ -11,6 +13,10 @@ use litek8s_compat::Cluster;
 use litek8s_lab::Runtime;
 
 async fn cluster(name: &str) -> Result<Cluster> {
+    cluster_of(name, 1).await
+}
+
+async fn cluster_of(name: &str, nodes: u8) -> Result<Cluster> {
     ensure!(std::env::var_os("LITEK8S_IN_VM").is_some(), "this test needs `scripts/vm.sh --clusters`");
-    Cluster::with_pods(name, 1, Runtime::Auto, &["busybox"]).await
+    Cluster::with_pods(name, nodes, Runtime::Auto, &["busybox"]).await
 }

@@ -12,9 +12,9 @@ use crate::containers::{on_node, run_all};
 
 const SERVER: &str = "192.0.2.254";
 /// The directory that clients know as `/share`.
-const SHARE: &str = "/srv/share";
+pub(super) const SHARE: &str = "/srv/share";
 /// The server belongs to the network in which its file system was mounted. Its grace period is the shortest there is.
-const SERVE: &str = "set -e
+pub(super) const SERVE: &str = "set -e
     mkdir -p /srv /var/lib/nfs && touch /etc/exports /var/lib/nfs/etab /var/lib/nfs/rmtab
     mount -t tmpfs srv /srv && mkdir -m 777 /srv/share
     modprobe nfsd && mount -t nfsd nfsd /proc/fs/nfsd
@@ -43,12 +43,12 @@ async fn pods_use_a_real_server_and_leave_its_files() -> Result<()> {
     cluster.passed()
 }
 
-fn export(path: &str) -> Value {
+pub(super) fn export(path: &str) -> Value {
     json!({"nfs": {"server": SERVER, "path": path}})
 }
 
 /// A pod with this volume at `/data`.
-fn mounting(name: &str, script: &str, mut volume: Value) -> Value {
+pub(super) fn mounting(name: &str, script: &str, mut volume: Value) -> Value {
     let mut pod = pod(name, script);
     volume["name"] = json!("data");
     pod["spec"]["volumes"] = json!([volume]);
