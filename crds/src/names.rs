@@ -76,6 +76,8 @@ pub const ANNOTATION_POD_NETWORKS: &str = "netwrangler.dev/pod-networks";
 /// Annotation of a VipGuard: the addresses of the node's pods that no Service with required egress selects, separated
 /// by commas.
 pub const ANNOTATION_UNGUARDED_PODS: &str = "netwrangler.dev/unguarded-pods";
+/// Annotation of a VipGuard: the UIDs of these pods, including those without an address yet, separated by commas.
+pub const ANNOTATION_UNGUARDED_UIDS: &str = "netwrangler.dev/unguarded-uids";
 
 /// `Service.spec.loadBalancerClass` of the Services whose VIPs appear in their status.
 pub const LOAD_BALANCER_CLASS: &str = "netwrangler.dev/vip";
