@@ -5,8 +5,10 @@
 //! module reads nothing from connections, and leaves timeouts to their owners.
 
 mod metrics;
+mod refusals;
 mod table;
 
+use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +23,7 @@ pub(crate) use metrics::register;
 pub use table::source_of;
 
 use metrics::ListenerMetrics;
+use refusals::Refusals;
 use table::{Id, Room, Table};
 
 /// How many evicted connections may still be closing before the listener waits for them.
@@ -59,6 +62,7 @@ struct Shared {
     sockets: Arc<Semaphore>,
     /// Notified when a connection leaves the unauthenticated ones.
     vacancy: Notify,
+    refusals: Mutex<Refusals>,
     metrics: ListenerMetrics,
 }
 
@@ -80,6 +84,7 @@ impl Limiter {
             table: Mutex::new(Table::new(limits)),
             sockets: Arc::new(Semaphore::new(limits.total + CLOSING)),
             vacancy: Notify::new(),
+            refusals: Mutex::default(),
             metrics: ListenerMetrics::new(listener, limits.total),
         }))
     }
@@ -119,8 +124,8 @@ impl Limiter {
             // Either way the table is asked again.
             let _ = tokio::time::timeout_at(until, vacancy.as_mut()).await;
         };
-        let authenticated = AtomicBool::new(false);
-        Some(Slot { shared: shared.clone(), id, authenticated, closed, _permit: permit })
+        let (from, authenticated) = (from.to_canonical(), AtomicBool::new(false));
+        Some(Slot { shared: shared.clone(), id, from, authenticated, closed, _permit: permit })
     }
 }
 
@@ -130,6 +135,7 @@ impl Limiter {
 pub struct Slot {
     shared: Arc<Shared>,
     id: Id,
+    from: IpAddr,
     authenticated: AtomicBool,
     closed: CancellationToken,
     _permit: OwnedSemaphorePermit,
@@ -152,6 +158,30 @@ impl Slot {
     /// Whether [`Slot::authenticate`] has succeeded.
     pub fn is_authenticated(&self) -> bool {
         self.authenticated.load(Ordering::Relaxed)
+    }
+
+    /// The client's address.
+    pub fn address(&self) -> IpAddr {
+        self.from
+    }
+
+    /// Counts a refused credential, and logs it at a bounded rate. `reason` must not contain the credential.
+    pub fn report_refusal(&self, reason: &str) {
+        let Shared { refusals, metrics, .. } = &*self.shared;
+        metrics.count_refusal();
+        let line = refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(self.from, Instant::now());
+        if let Some(suppressed) = line {
+            // Filters of fail2ban depend on the message, and on the source being the first field.
+            let (listener, reason) = (metrics.listener, refusals::truncated(reason));
+            tracing::warn!(source = %self.from, listener, suppressed, reason, "failed to authenticate a client");
+        }
+    }
+
+    /// Reports the error of a TLS handshake as a refusal, if the client's certificate caused it.
+    pub fn report_handshake(&self, error: &io::Error) {
+        if refusals::is_invalid_certificate(error) {
+            self.report_refusal(&error.to_string());
+        }
     }
 
     /// Makes [`Slot::closed`] return, and counts the reason.

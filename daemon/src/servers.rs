@@ -15,6 +15,8 @@ use crate::files;
 pub const SERVERS_PATH: &str = "/v1-litek8s/servers";
 /// The path at which an API server serves its CA certificate in PEM, without authentication.
 pub const CA_PATH: &str = "/v1-litek8s/ca";
+/// The path at which an API server says whether it is ready, without authentication even if `/readyz` needs it.
+pub const READY_PATH: &str = "/v1-litek8s/ready";
 /// The maximum number of servers in a list that is accepted. Clusters have 3 or 5.
 pub const MOST_SERVERS: usize = 64;
 /// The maximum length of a response that is read, in bytes.

@@ -254,7 +254,7 @@ async fn the_second_of_two_controllers_takes_over() -> Result<()> {
 }
 
 /// Metrics of API servers, of the load balancer, the mesh and policy: the chart's default installation exposes none of them.
-const ELSEWHERE: [&str; 15] = [
+const ELSEWHERE: [&str; 16] = [
     "backup_",
     "api_vip_",
     "agent_bgp_",
@@ -270,6 +270,7 @@ const ELSEWHERE: [&str; 15] = [
     "policy_",
     "proxy_",
     "listener_dropped_",
+    "listener_refused_",
 ];
 
 /// Checks that the exposed metrics are those that docs/reference/metrics.md documents. Gauges of objects that this

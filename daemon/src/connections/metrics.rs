@@ -53,6 +53,7 @@ struct ReasonLabels {
 static LIMIT: LazyLock<Family<ListenerLabels, Gauge>> = LazyLock::new(Family::default);
 static OPEN: LazyLock<Family<StateLabels, Gauge>> = LazyLock::new(Family::default);
 static DROPPED: LazyLock<Family<ReasonLabels, Counter>> = LazyLock::new(Family::default);
+static REFUSED: LazyLock<Family<ListenerLabels, Counter>> = LazyLock::new(Family::default);
 
 /// Adds the metrics to a registry.
 pub(crate) fn register(registry: &mut Registry) {
@@ -60,12 +61,13 @@ pub(crate) fn register(registry: &mut Registry) {
     registry.register("litek8s_listener_connections", "Open connections", OPEN.clone());
     let help = "Connections that were refused or closed because of a limit";
     registry.register("litek8s_listener_dropped_connections", help, DROPPED.clone());
+    registry.register("litek8s_listener_refused_credentials", "Refused credentials", REFUSED.clone());
 }
 
 /// The series of one listener.
 #[derive(Debug)]
 pub(super) struct ListenerMetrics {
-    listener: &'static str,
+    pub(super) listener: &'static str,
     limit: usize,
     authenticated: Gauge,
     unauthenticated: Gauge,
@@ -82,6 +84,10 @@ impl ListenerMetrics {
     pub(super) fn set_open(&self, authenticated: usize, unauthenticated: usize) {
         self.authenticated.set(value(authenticated));
         self.unauthenticated.set(value(unauthenticated));
+    }
+
+    pub(super) fn count_refusal(&self) {
+        REFUSED.get_or_create(&ListenerLabels { listener: self.listener }).inc();
     }
 
     pub(super) fn count(&self, reason: Reason) {
