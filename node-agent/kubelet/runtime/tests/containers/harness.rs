@@ -163,6 +163,21 @@ fn remove_cgroup(dir: &Path) {
     assert!(removed, "{} stays", dir.display());
 }
 
+/// A new mount namespace has copies of them, and would lose each in the middle of the test, when its owner unlinks it.
+fn detach_mounts_of_other_tests(dir: &Path) {
+    let places = [PathBuf::from("/run"), PathBuf::from("/var"), std::env::temp_dir()];
+    let needed = [dir.to_owned(), std::env::current_exe().unwrap(), std::env::current_dir().unwrap()];
+    let table = fs::read_to_string("/proc/self/mounts").unwrap();
+    for point in table.lines().rev().map(|line| Path::new(line.split(' ').nth(1).unwrap())) {
+        if places.iter().any(|place| point.starts_with(place))
+            && !needed.iter().any(|path| path.starts_with(point))
+        {
+            // It may be gone already.
+            let _ = mount::unmount(point, UnmountFlags::DETACH);
+        }
+    }
+}
+
 /// Makes the namespaces, runs the test, and reaps orphans meanwhile.
 fn init(name: &str, dir: &Path, cgroups: &[&str]) -> bool {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).unwrap();
@@ -170,6 +185,7 @@ fn init(name: &str, dir: &Path, cgroups: &[&str]) -> bool {
     let namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWCGROUP;
     unshare(namespaces | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC).unwrap();
     mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
+    detach_mounts_of_other_tests(dir);
     if fs::read_to_string("/proc/self/mounts").unwrap().starts_with("rootfs / ") {
         // pivot_root cannot leave an initramfs, but it can leave a bind mount of it.
         mount::mount_bind_recursive("/", dir).unwrap();
