@@ -191,6 +191,8 @@ pub const CONDITION_BEHIND_NAT: &str = "litek8s.dev/BehindNAT";
 pub const CONDITION_LOW_PATH_MTU: &str = "litek8s.dev/LowPathMTU";
 /// Condition of a Node, by the controller: an older Node has the same WireGuard key or pod network, and keeps it.
 pub const CONDITION_MESH_CONFLICT: &str = "litek8s.dev/MeshConflict";
+/// Condition of a Node, by the API server: present while it leaves out an address that the node reports.
+pub const CONDITION_ADDRESS_REFUSED: &str = "litek8s.dev/AddressRefused";
 /// Condition of a Node, by its agent: the host's firewall drops most of what the node forwards.
 pub const CONDITION_FIREWALL_DROPS: &str = "litek8s.dev/FirewallDrops";
 

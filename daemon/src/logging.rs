@@ -5,6 +5,9 @@ use std::str::FromStr;
 
 use tracing_subscriber::EnvFilter;
 
+use crate::message::readable;
+use crate::output::escape;
+
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogFormat {
@@ -46,7 +49,7 @@ pub fn init(format: LogFormat, filter: &str) -> Result<(), LoggingError> {
     // This target logs whole responses of the kernel, which include the private keys of WireGuard interfaces.
     let complete = format!("{filter},netlink_proto::codecs=off");
     let filter = EnvFilter::try_new(complete).map_err(|_| LoggingError::Filter(filter.to_owned()))?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Readable);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || Readable(format));
     let done = match format {
         LogFormat::Text => builder.with_ansi(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
@@ -54,12 +57,23 @@ pub fn init(format: LogFormat, filter: &str) -> Result<(), LoggingError> {
     done.map_err(|_| LoggingError::Twice)
 }
 
-/// Standard error, for lines that have passed [`readable`](crate::message::readable). Each event is one write.
-struct Readable;
+/// Standard error, for [`readable`] lines. Each event is one write, and stays one line whatever its fields hold.
+struct Readable(LogFormat);
+
+impl Readable {
+    fn line(&self, event: &str) -> String {
+        let event = readable(event.strip_suffix('\n').unwrap_or(event));
+        let escaped = match self.0 {
+            LogFormat::Text => escape::printable(&event),
+            LogFormat::Json => escape::json(&event),
+        };
+        format!("{escaped}\n")
+    }
+}
 
 impl Write for Readable {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(crate::message::readable(&String::from_utf8_lossy(line)).as_bytes())?;
+        io::stderr().write_all(self.line(&String::from_utf8_lossy(line)).as_bytes())?;
         Ok(line.len())
     }
 
@@ -71,6 +85,12 @@ impl Write for Readable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_is_one_line_of_text() {
+        assert_eq!(Readable(LogFormat::Text).line("file=\u{1b}[2J\nINFO a\n"), "file=\\u{1b}[2J\\nINFO a\n");
+        assert_eq!(Readable(LogFormat::Json).line("{\"file\":\"\u{9b}\"}\n"), "{\"file\":\"\\u009b\"}\n");
+    }
 
     #[test]
     fn a_format_is_text_or_json() {

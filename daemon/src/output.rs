@@ -1,12 +1,27 @@
 //! How commands print: the flag `-o`, tables, sizes and ages. It holds no report itself.
 
-use std::borrow::Cow;
+pub(crate) mod escape;
+
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
+
+pub use escape::{indented, printable};
+
+/// Like `println!`, for one [`printable`] line.
+#[macro_export]
+macro_rules! outln {
+    ($($argument:tt)+) => { $crate::output::print_line(&::std::format!($($argument)+)) };
+}
+
+/// Like `eprintln!`, for one [`printable`] line.
+#[macro_export]
+macro_rules! errln {
+    ($($argument:tt)+) => { $crate::output::eprint_line(&::std::format!($($argument)+)) };
+}
 
 /// How a report is printed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -37,12 +52,18 @@ impl Format {
     }
 }
 
-/// Writes to standard output.
+/// Writes a report to standard output, with all control characters but line breaks and tabs escaped. A field that must
+/// stay on its line passes [`printable`] first.
 ///
 /// # Errors
 /// When standard output cannot be written. A reader that has left, as `head` does, is no error.
 pub fn print(text: impl Display) -> io::Result<()> {
-    match io::stdout().write_all(text.to_string().as_bytes()) {
+    print_styled(&escape::laid_out(&text.to_string()))
+}
+
+/// Like [`print()`], but escapes nothing: for a drawing in colours whose labels are [`printable`].
+pub fn print_styled(text: &str) -> io::Result<()> {
+    match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
     }
@@ -50,21 +71,17 @@ pub fn print(text: impl Display) -> io::Result<()> {
 
 /// Like [`print()`], as indented JSON.
 pub fn print_json(report: &impl Serialize) -> io::Result<()> {
-    print(serde_json::to_string_pretty(report)? + "\n")
+    print(escape::json(&serde_json::to_string_pretty(report)?) + "\n")
 }
 
-/// `text` with control characters, invisible ones and changes of direction escaped, so that what a node or a pod wrote
-/// cannot command a terminal or forge a line.
-pub fn printable(text: &str) -> Cow<'_, str> {
-    let is_unsafe = |one: char| {
-        one.is_control()
-            || matches!(one, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
-    };
-    if !text.contains(is_unsafe) {
-        return Cow::Borrowed(text);
-    }
-    let escape = |one: char| if is_unsafe(one) { one.escape_default().to_string() } else { one.to_string() };
-    Cow::Owned(text.chars().map(escape).collect())
+/// What [`outln!`] calls.
+pub fn print_line(text: &str) {
+    println!("{}", printable(text));
+}
+
+/// What [`errln!`] calls.
+pub fn eprint_line(text: &str) {
+    eprintln!("{}", printable(text));
 }
 
 /// A table as kubectl prints one.

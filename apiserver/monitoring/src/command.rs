@@ -10,7 +10,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use futures::future::BoxFuture;
-use litek8s_daemon::output::{Format, Output, print, print_json, printable};
+use litek8s_daemon::output::{Format, Output, print_json, print_styled, printable};
 use litek8s_promql::parse_duration;
 
 use crate::collector::INTERVAL;
@@ -75,7 +75,7 @@ impl QueryCommand {
                     String::new()
                 }
             };
-            Ok(print(text)?)
+            Ok(print_styled(&text)?)
         })
     }
 
