@@ -1,5 +1,6 @@
-//! Which clients a Service of the type LoadBalancer admits.
+//! Which clients a Service of the type LoadBalancer admits, and which ones cluster IPs do.
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 
@@ -15,4 +16,14 @@ pub fn source_ranges(service: &Service) -> Option<Vec<&str>> {
     }
     let annotation = service.annotations().get(ANNOTATION_SOURCE_RANGES)?.trim();
     (!annotation.is_empty()).then(|| annotation.split(',').map(str::trim).collect())
+}
+
+/// Annotation of the Service `default/kubernetes`: the networks, separated by commas, that reach all cluster IPs besides
+/// nodes, pods and peers. It is empty in a new cluster. Without it, as in a cluster of 0.2.0, every network does.
+pub const ANNOTATION_CLUSTER_IP_SOURCES: &str = "litek8s.dev/cluster-ip-source-ranges";
+
+/// The entries of a value of [`ANNOTATION_CLUSTER_IP_SOURCES`]. One that is no network is returned as it is written.
+pub fn cluster_ip_sources(value: &str) -> impl Iterator<Item = Result<IpNet, &str>> {
+    let entries = value.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    entries.map(|entry| entry.parse::<IpNet>().ok().map(|network| network.trunc()).ok_or(entry))
 }
