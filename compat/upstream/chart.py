@@ -33,9 +33,9 @@ def beside_a_pod_network(release: Release) -> None:
     FlannelVxlan(release.cluster).start()
     eventually("the nodes to be ready", release.cluster.expect_nodes_ready)
     step(Release.install, release)
-    for check in (checks.controllers_apart, checks.pod_network, gateway_clients.post_start_hooks):
+    for check in (checks.controllers_apart, checks.pod_network, checks.ingress, checks.egress):
         step(check, release)
-    for check in (checks.ingress, checks.egress, checks.gateway):
+    for check in (gateway_clients.post_start_hooks, checks.gateway):
         step(check, release)
     step(bgp.advertised, release)
     step(gateway_clients.default_route, release)

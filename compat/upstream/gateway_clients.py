@@ -44,7 +44,7 @@ def hook(command: str) -> Json:
 
 
 def post_start_hooks(release: Release) -> None:
-    """Pods whose hooks wait for the outside start, clients or not. No Service may require egress, which holds them."""
+    """Pods whose hooks wait for the outside start, clients or not. One with `egress: required` stays inside."""
     cluster, path, nas = release.cluster, f"{VIPS}/vipgateways/closed", "192.0.2.254"
     release.configure_vips()
     clients = {"namespaces": ["default"], "podSelector": {"matchLabels": {"app": "hooked"}}, "except": [f"{nas}/32"]}
@@ -52,12 +52,19 @@ def post_start_hooks(release: Release) -> None:
     eventually("it to hold", lambda: expect((it := condition(cluster.get(path), "Enforced"))["status"] == "True", it))
     with mirror(cluster.client.network) as seen:
         fetch = f"timeout 2 wget -qO- http://{CLIENT}:{MIRROR_PORT}/$HOSTNAME"
+        chatter = f"while sleep 0.1; do {fetch}; done >/dev/null 2>&1 &"
         for name, command in [("hooked", f"ping -c 1 -W 1 {nas}"), ("unrelated", fetch)]:
-            chatter = f"while sleep 0.1; do {fetch}; done >/dev/null 2>&1 &"
             release.create_pod(name, "node-1", {"app": name}, before=chatter, lifecycle=hook(command))
             release.await_pod(name)
         expect(seen == {(address_of("node-1"), "/unrelated")}, seen.copy())
-    for name in ("hooked", "unrelated"):
+        # For some seconds, two pods send that have no address in their status.
+        release.create_pod("guarded", "node-1", {"app": "out"}, before=chatter, lifecycle=hook("sleep 4"))
+        release.create_pod("beside", "node-1", {"app": "beside"}, lifecycle=hook(fetch))
+        release.await_pod("beside")
+        (vip,) = release.await_vips("out")
+        eventually("the guarded pod to be seen", lambda: expect((vip, "/guarded") in seen, seen.copy()))
+        expect((address_of("node-1"), "/guarded") not in seen, seen.copy())
+    for name in ("hooked", "unrelated", "guarded", "beside"):
         cluster.delete(f"/api/v1/namespaces/default/pods/{name}")
     cluster.delete(path)
 

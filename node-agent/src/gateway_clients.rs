@@ -10,13 +10,11 @@
 //! selects clients, the component has no watch, socket or rule.
 
 mod dataplane;
-mod held;
 mod local;
 mod plan;
 mod report;
 mod routes;
 mod ruleset;
-mod starting;
 #[cfg(test)]
 mod tests;
 
@@ -35,11 +33,11 @@ use tokio_util::sync::CancellationToken;
 use crate::Options;
 use crate::client_gateways::{Admission, ClientGate, ClientGateways, Reports};
 use crate::component::{Component, Context, Mode};
+use crate::pod_attribution::held::Inquiries;
+use crate::pod_attribution::{LocalPod, Starting};
 use dataplane::Dataplane;
-use held::Inquiries;
-use local::{Attachments, Local, LocalPod, Watches};
+use local::{Attachments, Local, Watches};
 use plan::{Host, Plan};
-use starting::Starting;
 
 const FILE: &str = "gateway-clients.json";
 /// The pause after a failure.
@@ -156,7 +154,7 @@ impl GatewayClients {
     ) -> anyhow::Result<()> {
         let (mut watches, mut local) = (Watches::new(&self.client), saved.borrow().clone());
         let mut waiting: Vec<Admission> = Vec::new();
-        let (mut starting, mut inquiries) = (Starting::default(), Inquiries::default());
+        let (mut starting, mut inquiries) = (Starting::default(), Inquiries::new(ruleset::TABLE));
         let mut identified = BTreeSet::new();
         loop {
             // A pod that is taken before the other inputs is not ahead of them.
@@ -195,7 +193,7 @@ impl GatewayClients {
             }
             let may_hold = self.host.beside_kubelet && local.pods.values().any(LocalPod::is_starting);
             if !may_hold {
-                inquiries = Inquiries::default();
+                inquiries = Inquiries::new(ruleset::TABLE);
             }
             tokio::select! {
                 evidence = inquiries.next(&self.client, &identified, starting.client_addresses()), if may_hold => {

@@ -28,6 +28,7 @@ mod client_gateways;
 mod departure;
 mod gated_network;
 mod lock;
+mod pod_attribution;
 mod probe_results;
 mod renaming;
 mod silence;

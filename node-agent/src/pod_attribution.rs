@@ -2,8 +2,11 @@
 //! the pod's `postStart` hooks, and those may need the outside.
 //!
 //! The table records each unknown source that it holds. Its pod was bound before it sent, so a list that is read
-//! afterwards has it, however late the watch is. If the same gateways select all pods that can have the address, it does
+//! afterwards has it, however late the watch is. If the same selectors match all pods that can have the address, it does
 //! not matter which one has it. No address is released ahead, so nothing leaks while the agent or the API is down.
+
+pub(crate) mod held;
+mod local_pod;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,8 +14,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::local::{Attachments, LocalPod};
 use crate::client_gateways::ClientGateways;
+pub(crate) use local_pod::{LocalPod, pods_of_node};
 
 /// How long a client is assumed to run after the API has lost it, as after a deletion by force.
 const DELETION_GRACE: Duration = Duration::from_secs(60);
@@ -20,20 +23,32 @@ const DELETION_GRACE: Duration = Duration::from_secs(60);
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 
 /// By UID.
-pub(super) type Pods = BTreeMap<String, LocalPod>;
+pub(crate) type Pods = BTreeMap<String, LocalPod>;
+
+/// What confines pods. A pod that any of it selects is a *client*.
+pub(crate) trait Selectors {
+    /// Whether each of them selects the pod.
+    fn select(&self, uid: &str, pod: &LocalPod) -> Vec<bool>;
+}
+
+impl Selectors for ClientGateways {
+    fn select(&self, _: &str, pod: &LocalPod) -> Vec<bool> {
+        self.gateways.iter().map(|gateway| gateway.spec.is_client(&pod.namespace, &pod.labels)).collect()
+    }
+}
 
 /// Gathered in the order of its fields.
 #[derive(Default)]
-pub(super) struct Evidence {
+pub(crate) struct Evidence {
     /// The unknown sources of held packets.
-    pub(super) held: BTreeSet<IpAddr>,
+    pub(crate) held: BTreeSet<IpAddr>,
     /// Those of them, and of the clients' addresses, that have answered an echo request.
-    pub(super) answering: BTreeSet<IpAddr>,
-    pub(super) pods: Pods,
+    pub(crate) answering: BTreeSet<IpAddr>,
+    pub(crate) pods: Pods,
 }
 
 #[derive(Default)]
-pub(super) struct Starting {
+pub(crate) struct Starting {
     /// The UIDs of the pods of which one has the address.
     owners: BTreeMap<IpAddr, Vec<String>>,
     /// Each present or recent client, and since when it is gone.
@@ -44,20 +59,26 @@ pub(super) struct Starting {
 
 impl Starting {
     /// Follows the watch. Returns, for each address that no status has yet, a pod that stands for its owner.
-    pub(super) fn update(&mut self, known: &ClientGateways, pods: &Pods, now: Instant) -> Attachments {
+    pub(crate) fn update(
+        &mut self,
+        known: &impl Selectors,
+        pods: &Pods,
+        now: Instant,
+    ) -> BTreeMap<IpAddr, String> {
         self.clients.retain(|uid, (_, gone)| {
             !pods.contains_key(uid) && now.duration_since(*gone.get_or_insert(now)) < DELETION_GRACE
         });
-        let clients = pods.iter().filter(|(_, pod)| is_client(known, pod));
+        let clients = pods.iter().filter(|(uid, pod)| is_client(known, uid, pod));
         self.clients.extend(clients.map(|(uid, pod)| (uid.clone(), (pod.clone(), None))));
         if !pods.values().any(LocalPod::is_starting) {
             self.ambiguous = None;
         }
         self.owners.retain(|address, uids| {
-            let Some(owners) = uids.iter().map(|uid| pods.get(uid)).collect::<Option<Vec<_>>>() else {
+            let Some(owners) = uids.iter().map(|uid| pods.get_key_value(uid)).collect::<Option<Vec<_>>>()
+            else {
                 return false;
             };
-            owners.iter().any(|pod| pod.is_starting())
+            owners.iter().any(|(_, pod)| pod.is_starting())
                 && differing(known, &owners).is_none()
                 && !pods.values().any(|pod| pod.addresses.contains(address))
         });
@@ -65,19 +86,19 @@ impl Starting {
     }
 
     /// The addresses that have to answer, or else their client may have a new one.
-    pub(super) fn client_addresses(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn client_addresses(&self) -> BTreeSet<IpAddr> {
         let present = self.clients.values().filter(|(_, gone)| gone.is_none());
         present.flat_map(|(pod, _)| pod.addresses.iter().copied()).collect()
     }
 
-    pub(super) fn conclude(&mut self, known: &ClientGateways, evidence: &Evidence, now: Instant) {
+    pub(crate) fn conclude(&mut self, known: &impl Selectors, evidence: &Evidence, now: Instant) {
         let Evidence { held, answering, pods } = evidence;
         // The status of a pod whose sandbox was replaced has the former addresses.
         let is_silent = |pod: &LocalPod| !pod.addresses.iter().any(|address| answering.contains(address));
-        let (uids, listed): (Vec<String>, Vec<&LocalPod>) = pods
+        let (uids, listed): (Vec<String>, Vec<_>) = pods
             .iter()
-            .filter(|(_, pod)| pod.is_starting() || (is_client(known, pod) && is_silent(pod)))
-            .map(|(uid, pod)| (uid.clone(), pod))
+            .filter(|(uid, pod)| pod.is_starting() || (is_client(known, uid, pod) && is_silent(pod)))
+            .map(|(uid, pod)| (uid.clone(), (uid, pod)))
             .unzip();
         let since = self.ambiguous.take().map_or(now, |(since, _)| since);
         for address in held.intersection(answering) {
@@ -89,7 +110,8 @@ impl Starting {
                     && gone.is_none_or(|gone| now.duration_since(gone) < DELETION_GRACE)
                     && (pod.addresses.is_empty() || pod.addresses.contains(address))
             });
-            let owners = Vec::from_iter(listed.iter().copied().chain(deleted.map(|(_, (pod, _))| pod)));
+            let owners =
+                Vec::from_iter(listed.iter().copied().chain(deleted.map(|(uid, (pod, _))| (uid, pod))));
             if let Some(pair) = differing(known, &owners) {
                 let [one, other] = pair.map(|pod| format!("{}/{}", pod.namespace, pod.name));
                 let report = format!(
@@ -104,25 +126,21 @@ impl Starting {
     }
 
     /// Names the pods that have been waiting for each other.
-    pub(super) fn impairment(&self, now: Instant) -> Option<String> {
+    pub(crate) fn impairment(&self, now: Instant) -> Option<String> {
         let (since, report) = self.ambiguous.as_ref()?;
         (now.duration_since(*since) >= REPORT_AFTER).then(|| report.clone())
     }
 }
 
-/// Whether each gateway selects the pod.
-fn selection(known: &ClientGateways, pod: &LocalPod) -> Vec<bool> {
-    known.gateways.iter().map(|gateway| gateway.spec.is_client(&pod.namespace, &pod.labels)).collect()
+fn is_client(known: &impl Selectors, uid: &str, pod: &LocalPod) -> bool {
+    !pod.host_network && known.select(uid, pod).contains(&true)
 }
 
-fn is_client(known: &ClientGateways, pod: &LocalPod) -> bool {
-    !pod.host_network && selection(known, pod).contains(&true)
-}
-
-/// Two pods that not the same gateways select.
-fn differing<'a>(known: &ClientGateways, pods: &[&'a LocalPod]) -> Option<[&'a LocalPod; 2]> {
-    let (first, rest) = pods.split_first()?;
-    Some([first, rest.iter().find(|pod| selection(known, pod) != selection(known, first))?])
+/// Two pods that not the same selectors match.
+fn differing<'a>(known: &impl Selectors, pods: &[(&String, &'a LocalPod)]) -> Option<[&'a LocalPod; 2]> {
+    let ((uid, first), rest) = pods.split_first()?;
+    let selection = known.select(uid, first);
+    Some([first, rest.iter().find(|(uid, pod)| known.select(uid, pod) != selection)?.1])
 }
 
 #[cfg(test)]

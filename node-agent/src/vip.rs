@@ -28,6 +28,7 @@ mod egress;
 mod filters;
 mod gateways;
 mod index;
+mod unguarded;
 mod vips;
 
 mod ledger;
@@ -154,7 +155,10 @@ impl Vips {
         inputs.extend(tasks);
         let (bypass, probes) = bypass::BypassCheck::new(client.clone());
         inputs.extend((context.mode == Mode::BesideKubelet).then(|| probes.boxed()));
+        let (unguarded, attribution) = unguarded::UnguardedPods::new(client.clone());
+        inputs.extend((context.mode == Mode::BesideKubelet).then(|| attribution.boxed()));
         let owner = Owner {
+            unguarded,
             bypass,
             handover,
             coexistence: coexistence::Coexistence::open()?,
@@ -265,6 +269,7 @@ impl Component for Vips {
         let kernel = Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
         cleanup::remove(kernel, &options.state_dir).await?;
         filters::remove()?;
+        unguarded::remove()?;
         bypass::remove().await?;
         handover::remove().await?;
         coexistence::remove().await?;

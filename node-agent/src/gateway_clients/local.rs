@@ -10,6 +10,7 @@ use litek8s_daemon::checkpoint::Checkpoint;
 use serde::{Deserialize, Serialize};
 
 use crate::boot;
+use crate::pod_attribution::{LocalPod, pods_of_node};
 
 /// The version of the file format.
 const VERSION: u32 = 1;
@@ -34,46 +35,6 @@ pub(super) struct Local {
     pub(super) is_listed: bool,
     #[serde(skip)]
     had_file: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct LocalPod {
-    pub(super) namespace: String,
-    pub(super) name: String,
-    pub(super) labels: BTreeMap<String, String>,
-    pub(super) host_network: bool,
-    /// As in its status.
-    pub(super) addresses: Vec<IpAddr>,
-    /// Whether its kubelet says that it has no sandbox. The addresses are then those of the former one.
-    #[serde(skip)]
-    lacks_sandbox: bool,
-}
-
-impl LocalPod {
-    /// With its UID; `None` for a pod that has finished, because another may have its addresses.
-    pub(super) fn of(pod: &Pod) -> Option<(String, Self)> {
-        let status = pod.status.as_ref();
-        if matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")) {
-            return None;
-        }
-        let addresses = status.and_then(|status| status.pod_ips.as_ref()).into_iter().flatten();
-        let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
-        let local = Self {
-            lacks_sandbox: conditions
-                .any(|one| one.type_ == "PodReadyToStartContainers" && one.status == "False"),
-            namespace: pod.namespace()?,
-            name: pod.name_any(),
-            labels: pod.labels().clone(),
-            host_network: pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true)),
-            addresses: addresses.filter_map(|address| address.ip.parse().ok()).collect(),
-        };
-        Some((pod.uid()?, local))
-    }
-
-    /// Whether it may have an address that its status lacks.
-    pub(super) fn is_starting(&self) -> bool {
-        !self.host_network && (self.addresses.is_empty() || self.lacks_sandbox)
-    }
 }
 
 impl Local {
@@ -174,10 +135,6 @@ impl Watches {
             local.foreign_dns = foreign.map(|service| cluster_ips(service)).unwrap_or_default();
         }
     }
-}
-
-pub(super) fn pods_of_node(client: &Client) -> Selector {
-    Selector::all().fields(&format!("spec.nodeName={}", client.node_name()))
 }
 
 fn cluster_ips(service: &Service) -> BTreeSet<IpAddr> {

@@ -9,8 +9,9 @@ use litek8s_plan::mesh::pod_side;
 use litek8s_plan::{Family, Mac, NextHop, merged};
 use litek8s_reachability::Reachability;
 
-use super::local::{Attachments, Local, LocalPod};
+use super::local::{Attachments, Local};
 use crate::client_gateways::{ClientGateway, ClientGateways};
+use crate::pod_attribution::LocalPod;
 
 /// The VXLAN link, and its UDP port.
 pub(super) const LINK: &str = "litek8s-gw";

@@ -2,9 +2,9 @@
 
 use litek8s_crds::extended::{ClientsOnNode, GatewayOnNode};
 
-use super::local::LocalPod;
 use super::plan::{Exit, Failures, Placed, Plan, contains};
 use crate::client_gateways::Reports;
+use crate::pod_attribution::LocalPod;
 
 pub(super) fn reports(plan: &Plan<'_>, failures: &Failures) -> Reports {
     plan.gateways.iter().map(|placed| (placed.gateway.name.clone(), report(plan, placed, failures))).collect()

@@ -5,7 +5,6 @@ mod dns;
 mod part;
 
 use std::net::Ipv6Addr;
-use std::time::Duration;
 
 use ipnet::IpNet;
 use litek8s_kernel::DNS_DEVICE;
@@ -17,6 +16,7 @@ use litek8s_nft::{
 use litek8s_plan::mesh;
 
 use super::plan::{DNS_PORT, EXEMPT, Exit, LINK, PORT, Plan, SOURCE_CHECK, SOURCE_PORTS};
+use crate::pod_attribution::held;
 use part::{Part, named};
 
 pub(super) const TABLE: &str = "litek8s-gateways";
@@ -24,9 +24,6 @@ pub(super) const TABLE: &str = "litek8s-gateways";
 pub(super) const THROUGH: u32 = 0x0100_0000;
 /// The bit with which network policy ends a connection.
 const REVOKED: u32 = 0x1000_0000;
-/// How many unknown sources of held packets are recorded, and for how long.
-const MAX_HELD: u32 = 1024;
-const HELD_TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPT: Statement = Statement::Verdict(Verdict::Accept);
 const DROP: Statement = Statement::Verdict(Verdict::Drop);
 const SET_EXEMPT: Statement = Statement::SetMark { mask: EXEMPT, value: EXEMPT };
@@ -86,7 +83,7 @@ impl Part<'_> {
         for (index, placed) in plan.gateways.iter().enumerate() {
             self.addresses(&clients_of(index), placed.clients.iter().copied());
         }
-        self.table.sets.insert(held(family), Set::new([Field::Address(family)]).dynamic(MAX_HELD));
+        self.table.sets.extend([held::set(family)]);
         let mut sources = Set::map([Field::Address(family)], [Field::Address(family)]);
         for client in clients().filter(|client| Family::of(*client) == family) {
             sources.put([Datum::from(client)], [Datum::from(plan.source(client))]);
@@ -235,17 +232,12 @@ impl Part<'_> {
         self.add("guard", [is_through()], [self.goto("refuse")]);
         self.add("guard", self.is_unidentified(), [self.goto("hold")]);
         // A full set ends its rule, so the verdict has one of its own.
-        self.add("withhold", [], [self.record_source()]);
+        self.add("withhold", [], [held::record_source(self.family)]);
         self.add("withhold", [], [Statement::Counter, DROP]);
         // A segment outside the window must not end its connection.
         self.add("refuse", [state(CtState::INVALID)], [DROP]);
         self.add("refuse", [Match::protocol(TCP)], [Statement::Counter, Statement::Reject(Reject::TcpReset)]);
         self.add("refuse", [], [Statement::Counter, Statement::Reject(Reject::AdminProhibited)]);
-    }
-
-    fn record_source(&self) -> Statement {
-        let key = vec![Selector::Source(self.family)];
-        Statement::Update { set: held(self.family), key, value: Vec::new(), timeout: HELD_TIMEOUT }
     }
 
     fn is_unidentified(&self) -> Vec<Match> {
@@ -256,11 +248,6 @@ impl Part<'_> {
     fn is_for_api(&self) -> [Match; 2] {
         [self.member(Selector::OriginalDestination(self.family), "api"), is_translated()]
     }
-}
-
-/// The set of the unknown addresses that have tried to reach the outside, or its names.
-pub(super) fn held(family: Family) -> String {
-    named("held", family)
 }
 
 fn clients_of(gateway: usize) -> String {

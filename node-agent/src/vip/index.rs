@@ -273,6 +273,13 @@ impl Index {
         filters::read(self.standby_and_own(), guard)
     }
 
+    pub(crate) fn unguarded_uids(&self) -> BTreeSet<String> {
+        let guard = self.guards.iter().filter_map(|guards| guards.get(&self.node));
+        guard
+            .flat_map(|guard| filters::listed(guard.annotations(), names::ANNOTATION_UNGUARDED_UIDS))
+            .collect()
+    }
+
     /// The networks of pods and of Services that the API knows of and that `configured` does not cover.
     fn other_cluster_networks(&self, configured: &[IpNet]) -> Vec<IpNet> {
         let pods = self.nodes.iter().flatten().flat_map(|(_, node)| node.pod_networks.iter().copied());

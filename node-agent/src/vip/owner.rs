@@ -55,6 +55,7 @@ use crate::vip::rounds;
 use crate::vip::routers::Routers;
 use crate::vip::session::StatusPatch;
 use crate::vip::state::{Saved, State};
+use crate::vip::unguarded::UnguardedPods;
 use events::SETTLE_MOVES;
 use forgetting::Forgetting;
 
@@ -118,6 +119,7 @@ pub(crate) struct Owner {
     pub(crate) last: Option<Saved>,
     pub(crate) filters: FilterState,
     pub(crate) bypass: BypassCheck,
+    pub(crate) unguarded: UnguardedPods,
     pub(crate) memory: Memory,
 }
 
@@ -278,6 +280,7 @@ impl Owner {
                 }
                 () = self.filters.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
                 () = self.coexistence.changed() => due = sooner(due, self.settle_kernel(Notice::Nft)),
+                () = self.unguarded.changed() => due = sooner(due, SETTLE_MOVES),
                 () = self.bypass.changed() => due = sooner(due, SETTLE_MOVES),
                 () = self.memory.forgetting.done() => self.forget(&[]),
             }

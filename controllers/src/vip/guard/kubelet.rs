@@ -2,7 +2,8 @@
 //!
 //! A kubelet reports a pod's address only after the pod has started. So the VipGuard names the node's pod networks and
 //! the pods that may leave with the node's address, and the node drops what any other address of these networks sends
-//! out of the cluster. A pod is on one list or the other as soon as its address is in its status.
+//! out of the cluster. A pod is on one list or the other as soon as its address is in its status. Before that, the
+//! node finds the address of an unguarded pod by its UID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -38,7 +39,11 @@ impl KubeletGuards {
     pub(crate) fn of(objects: &Objects) -> Self {
         let mut guards = Self::default();
         for guard in &objects.guards {
-            let keys = [names::ANNOTATION_POD_NETWORKS, names::ANNOTATION_UNGUARDED_PODS];
+            let keys = [
+                names::ANNOTATION_POD_NETWORKS,
+                names::ANNOTATION_UNGUARDED_PODS,
+                names::ANNOTATION_UNGUARDED_UIDS,
+            ];
             let found = keys.into_iter().filter_map(|key| Some((key, guard.annotations().get(key)?.clone())));
             let found: Annotations = found.collect();
             if !found.is_empty() {
@@ -92,7 +97,7 @@ impl KubeletGuards {
         pods: &[&PodSummary],
         selectors: &[Selector<'_>],
     ) {
-        let (mut selected, mut unguarded) = (Vec::new(), BTreeSet::new());
+        let (mut selected, mut unguarded, mut uids) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for pod in pods {
             let selects = |(namespace, labels): &Selector<'_>| {
                 pod.metadata.namespace.as_ref() == Some(*namespace)
@@ -107,11 +112,13 @@ impl KubeletGuards {
                 selected.extend(addresses(pod).map(entry));
             } else {
                 unguarded.extend(addresses(pod));
+                uids.extend(pod.uid());
             }
         }
         let annotations = [
             (names::ANNOTATION_POD_NETWORKS, joined(networks)),
             (names::ANNOTATION_UNGUARDED_PODS, joined(&unguarded)),
+            (names::ANNOTATION_UNGUARDED_UIDS, joined(&uids)),
         ];
         self.selected.insert(node.clone(), selected);
         self.wanted.insert(node, annotations.into());
@@ -137,11 +144,9 @@ fn starts_own_pods(node: &Node) -> bool {
     info.is_some_and(|info| OWN_RUNTIMES.iter().any(|name| info.container_runtime_version.starts_with(name)))
 }
 
-/// Whether the addresses in a pod's status are its own. Those of a finished pod are given to others.
+/// Whether a pod has addresses of its own, or is about to. Those of a finished pod are given to others.
 fn holds_addresses(pod: &PodSummary) -> bool {
-    !pod.host_network
-        && !pod.addresses.is_empty()
-        && !matches!(pod.phase.as_deref(), Some("Succeeded" | "Failed"))
+    !pod.host_network && pod.node.is_some() && !matches!(pod.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
 fn addresses(pod: &PodSummary) -> impl Iterator<Item = IpAddr> {
@@ -154,7 +159,7 @@ fn joined<T: ToString>(all: &BTreeSet<T>) -> String {
 
 /// Whether a VipGuard may depend on this change of a pod; `None` is no pod.
 pub(crate) fn concerns_guards(old: Option<&PodSummary>, new: &PodSummary) -> bool {
-    let Some(old) = old else { return !new.addresses.is_empty() };
+    let Some(old) = old else { return holds_addresses(new) };
     old.addresses != new.addresses
         || holds_addresses(old) != holds_addresses(new)
         || (holds_addresses(new) && (old.labels() != new.labels() || old.metadata.uid != new.metadata.uid))
@@ -189,6 +194,7 @@ mod tests {
             ("web", "10.42.1.2", "Pending"),
             ("other", "10.42.1.3", "Running"),
             ("job", "10.42.1.4", "Succeeded"),
+            ("new", "", "Pending"),
         ];
         Objects {
             services: vec![read(service)],
@@ -207,11 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn only_running_pods_that_no_service_selects_are_unguarded() {
+    fn only_unfinished_pods_that_no_service_selects_are_unguarded() {
         let mut objects = objects();
         assert_eq!(
             wanted(&objects),
-            ["10.42.1.0/24", "10.42.1.3"],
+            ["10.42.1.0/24", "10.42.1.3", "new,other"],
             "nothing for the node that starts its own pods"
         );
         let selected = KubeletGuards::of(&objects).selected;
@@ -224,7 +230,7 @@ mod tests {
     fn cluster_cidrs_count_where_pods_ignore_pod_cidrs() {
         let mut objects = objects();
         objects.pods = Some(vec![pod("other", "10.42.200.3", "Running")]);
-        assert_eq!(wanted(&objects), ["10.42.0.0/16,10.42.1.0/24", "10.42.200.3"]);
+        assert_eq!(wanted(&objects), ["10.42.0.0/16,10.42.1.0/24", "10.42.200.3", "other"]);
     }
 
     #[test]
@@ -259,6 +265,7 @@ mod tests {
     fn a_pod_concerns_guards_when_its_address_or_labels_change() {
         let running = pod("web", "10.42.1.2", "Running");
         assert!(concerns_guards(None, &running));
+        assert!(concerns_guards(None, &pod("new", "", "Pending")));
         assert!(!concerns_guards(Some(&pod("web", "10.42.1.2", "Pending")), &running));
         assert!(concerns_guards(Some(&running), &pod("web", "10.42.1.2", "Failed")));
         assert!(concerns_guards(Some(&running), &pod("other", "10.42.1.2", "Running")));

@@ -8,11 +8,12 @@ use litek8s_nft::{Datum, Family, Match, Nat, Selector, Statement, Test};
 use super::part::Part;
 use super::{DROP, is_translated};
 use crate::gateway_clients::plan::{DNS_PORT, relay_address};
+use crate::pod_attribution::held;
 
 impl Part<'_> {
     pub(super) fn dns(&mut self) {
         let (family, relay) = (self.family, relay_address(self.family));
-        self.add("relay", self.is_unidentified(), [self.record_source()]);
+        self.add("relay", self.is_unidentified(), [held::record_source(self.family)]);
         for protocol in [UDP, TCP] {
             let query = |more: &[Match]| {
                 [&[Match::protocol(protocol), Match::destination_port(DNS_PORT)], more].concat()

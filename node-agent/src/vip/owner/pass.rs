@@ -9,7 +9,8 @@ use anyhow::Context;
 use litek8s_crds::names;
 use litek8s_kernel::{Kernel, KernelError};
 use litek8s_plan::{
-    Facts, Flow, GatewayPod, Observed, Op, Overlap, Plan, compile_with, diff, left, overlaps, recheck,
+    Facts, Filters, Flow, GatewayPod, Observed, Op, Overlap, Plan, compile_with, diff, left, overlaps,
+    recheck,
 };
 use tokio::time::Instant;
 
@@ -18,6 +19,7 @@ use crate::vip::egress::GatewaySource;
 use crate::vip::filters::Unclosed;
 use crate::vip::gateways::{self, Question, Ways};
 use crate::vip::state::{Guards, Saved};
+use crate::vip::unguarded::Guard;
 use crate::vip::vips::Unusable;
 use crate::vip::{diagnostics, fitness};
 
@@ -57,7 +59,7 @@ impl Owner {
             let remembered = self.find_pods(&mut facts, &observed).await?;
             gateways::avoid_unreachable(&mut facts.hops, &known.gateway_nodes, &self.memory.reachability);
             if self.index.synced() {
-                self.filters.update(self.index.filters(), &known.facts.vips, &observed);
+                self.filters.update(self.listed_filters(&facts), &known.facts.vips, &observed);
             }
             let mut plan = compile_with(&facts, &self.filters.in_force);
             if let Some(unclosed) = self.filters.close_ports(&plan.desired, &observed).await?
@@ -165,6 +167,17 @@ impl Owner {
         self.metrics.last_success.set(time.as_secs_f64());
         self.memory.desired = Some(plan.desired);
         Ok(())
+    }
+
+    /// The filters of the API's objects, with the new pods that this node has found to need no VIP.
+    fn listed_filters(&self, facts: &Facts) -> Filters {
+        let mut filters = self.index.filters();
+        filters.unguarded_pods.extend(self.unguarded.update(Guard {
+            pod_networks: filters.pod_networks.clone(),
+            cluster_networks: facts.cluster_networks.clone(),
+            unguarded_uids: self.index.unguarded_uids(),
+        }));
+        filters
     }
 
     /// Saves what a successful pass was based on, and lets the pods start that waited for it.
