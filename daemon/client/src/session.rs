@@ -25,6 +25,7 @@ const RENEWAL_CHECK: Duration = Duration::from_secs(5);
 pub struct Session {
     kube: kube::Client,
     server: Option<ServerUrl>,
+    signing_ca: Option<String>,
     servers: watch::Receiver<BTreeSet<IpAddr>>,
     ended: CancellationToken,
     /// Shared with the following sessions while they use the same server and nothing calls for new connections.
@@ -41,6 +42,11 @@ impl Session {
     /// This session's server, if the agent has joined the cluster and so chooses among its servers.
     pub fn server(&self) -> Option<&ServerUrl> {
         self.server.as_ref()
+    }
+
+    /// The SHA-256 of the cluster's newest CA, if the agent has joined the cluster. A new CA begins a new session.
+    pub fn signing_ca(&self) -> Option<&str> {
+        self.signing_ca.as_deref()
     }
 
     /// The addresses of all known API servers. They change when further servers are learned.
@@ -119,7 +125,7 @@ impl Sessions {
         loop {
             let (kube, addresses) = connect(&source).await;
             let addresses = watch::Sender::new(addresses);
-            let session = self.begin(kube, source.server(), addresses.subscribe(), previous.take());
+            let session = self.begin(kube, Some(&source), addresses.subscribe(), previous.take());
             tokio::select! {
                 () = session.ended.cancelled() => {}
                 () = source.until_server_lost(&addresses) => session.disconnected.cancel(),
@@ -144,16 +150,18 @@ impl Sessions {
     fn begin(
         &self,
         kube: kube::Client,
-        server: Option<ServerUrl>,
+        source: Option<&Source>,
         servers: watch::Receiver<BTreeSet<IpAddr>>,
         previous: Option<Session>,
     ) -> Session {
+        let (server, signing_ca) = (source.and_then(Source::server), source.and_then(Source::signing_ca));
         if let Some(previous) = previous.as_ref().filter(|previous| previous.server != server) {
             previous.disconnected.cancel();
         }
         let kept = previous.map(|previous| previous.disconnected).filter(|token| !token.is_cancelled());
         let disconnected = kept.unwrap_or_default();
-        let session = Session { kube, server, servers, ended: disconnected.child_token(), disconnected };
+        let session =
+            Session { kube, server, signing_ca, servers, ended: disconnected.child_token(), disconnected };
         self.0.send_replace(Some(session.clone()));
         session
     }

@@ -73,6 +73,12 @@ impl Source {
         Some(credentials.servers().current())
     }
 
+    /// The fingerprint of the CA that signs, if the agent has joined.
+    pub(crate) fn signing_ca(&self) -> Option<String> {
+        let Self::Joined(credentials) = self else { return None };
+        credentials.signing_ca()
+    }
+
     /// Monitors the server in use, and learns about the others. When that server is lost and another one is ready, it
     /// returns, and the next session uses the other server.
     pub(crate) async fn until_server_lost(&self, addresses: &watch::Sender<BTreeSet<IpAddr>>) {

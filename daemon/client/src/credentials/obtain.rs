@@ -51,6 +51,9 @@ impl Credentials {
             bundle = trusted(&transport::client(self.anonymous(&self.servers.current())?)?).await;
         }
         match bundle {
+            // The CAs come with a new certificate. That ends the connections which a retired CA has vouched for, and the
+            // certificate's epoch shows the servers that this node no longer trusts it.
+            Ok(bundle) if self.retires_ca(&bundle) => return self.obtain_anywhere().await.map(|()| true),
             Ok(bundle) => self.trust(&bundle)?,
             // Whether the server answers is watched elsewhere.
             Err(_) if !refused => return Ok(false),
@@ -62,11 +65,26 @@ impl Credentials {
         self.obtain_anywhere().await.map(|()| true)
     }
 
+    fn ders(&self, name: &str) -> Vec<Vec<u8>> {
+        self.read(name).and_then(|pem| pki::ders_of_pem(&pem).ok()).unwrap_or_default()
+    }
+
+    /// Whether `bundle` is the stored one without its oldest CAs.
+    fn retires_ca(&self, bundle: &str) -> bool {
+        let stored = self.ders("ca.crt");
+        pki::ders_of_pem(bundle)
+            .is_ok_and(|trusted| trusted.len() < stored.len() && stored.ends_with(&trusted))
+    }
+
+    /// The fingerprint of the CA that signs.
+    pub(crate) fn signing_ca(&self) -> Option<String> {
+        self.ders("ca.crt").last().map(|der| pki::sha256_fingerprint(der))
+    }
+
     fn is_of_signing_ca(&self) -> bool {
-        let ders = |name| self.read(name).and_then(|pem| pki::ders_of_pem(&pem).ok()).unwrap_or_default();
-        ders("node.crt")
+        self.ders("node.crt")
             .first()
-            .zip(ders("ca.crt").last())
+            .zip(self.ders("ca.crt").last())
             .is_some_and(|(own, ca)| pki::is_signed_by(own, ca))
     }
 
