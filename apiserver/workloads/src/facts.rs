@@ -46,4 +46,9 @@ pub trait Discovery {
 pub trait TokenSigner {
     /// A token for `account` that is valid as long as `secret` exists. `None` if none can be signed at present.
     fn sign(&self, secret: &Object, account: &Object, now: Timestamp) -> Option<String>;
+
+    /// Whether the key that signed `token` was replaced.
+    fn is_outdated(&self, _token: &str) -> bool {
+        false
+    }
 }

@@ -63,7 +63,8 @@ fn account(facts: &Facts<'_>, object: &Arc<Object>, mut value: Value) -> Decisio
     let ca = base64(facts.ca.as_bytes());
     let data = &value["data"];
     let lacks = |key: &str| read::text(&data[key]).is_empty();
-    let needs_token = lacks("token");
+    let needs_token = lacks("token")
+        || unbase64(read::text(&data["token"])).is_some_and(|token| facts.signer.is_outdated(&token));
     if !needs_token && !lacks("namespace") && data["ca.crt"] == ca.as_str() {
         return Decision::nothing();
     }
