@@ -5,6 +5,7 @@ mod bootstrap_token;
 mod certificate;
 mod id_token;
 mod in_process;
+mod token_streams;
 mod websocket;
 mod withdrawal;
 
@@ -16,6 +17,7 @@ pub(crate) use bootstrap_token::find as bootstrapper;
 pub use certificate::PeerCertificate;
 pub(crate) use id_token::id_token_user;
 pub use in_process::{CONTROLLERS, InProcess, TermToken};
+pub(crate) use token_streams::{TokenStream, stream_token};
 pub(crate) use websocket::settle as settle_websocket;
 pub(crate) use withdrawal::{OpenStreams, Withdrawal};
 

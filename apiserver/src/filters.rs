@@ -88,10 +88,11 @@ impl Handler for Stack {
         let gzip = compression::wanted(request.headers());
         let dry_run = requested_dry_run(&info);
         let long_running = info.is_long_running();
-        if let Some(peer) =
-            peer.as_ref().filter(|_| long_running || request.headers().contains_key(http::header::UPGRADE))
-        {
-            self.api.open_streams.add(peer);
+        let mut stream_token = None;
+        if long_running || request.headers().contains_key(http::header::UPGRADE) {
+            peer.iter().for_each(|peer| self.api.open_streams.add(peer));
+            stream_token = crate::authentication::stream_token(request.headers())
+                .zip(Some(self.api.clock.now().as_second()));
         }
         let method = request.method().clone();
         let path = info.path.clone();
@@ -111,6 +112,10 @@ impl Handler for Stack {
         let (body, unread) = crate::request::body::watched(body);
         let (mut response, excluded) = pass.guarded(http::Request::from_parts(parts, body)).await;
         unread.read(response.status()).await;
+        if let Some(token) = stream_token {
+            let Api { open_streams, issuer, replica, .. } = &*self.api;
+            response = open_streams.tokens.add(response, token, issuer, &replica.view());
+        }
         let took = started.elapsed();
         let code = response.status().as_u16();
         tracing::debug!(%method, path, code, ?took, audit_id, "answered");

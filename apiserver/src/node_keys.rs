@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 use litek8s_cluster::features::{self, NODE_KEYS};
 use litek8s_cluster::live::{Live, mesh_addresses};
-use litek8s_machinery::status::Status;
+use litek8s_machinery::status::{Reason, Status};
 use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
 
@@ -54,7 +54,8 @@ pub(crate) async fn admit(
             applicant,
             (keys.name(view), Machine::of(keys.node(view)), now.as_second()),
             binding,
-        )
+        )?;
+        check_not_terminating(&keys, view)
     };
     if !applicant.has_credentials() {
         // A stranger is refused without asking the leader.
@@ -69,9 +70,19 @@ pub(crate) async fn grant(replica: &Replica, now: Timestamp, name: &str, key: &s
     let keys = Keys::of(name);
     update(replica, now, &keys, |view, binding| {
         binding.add_key(key, keys.name(view), now.as_second());
-        Ok(())
+        check_not_terminating(&keys, view)
     })
     .await
+}
+
+/// The name of a deleted Node is free only when its finalizers are gone.
+fn check_not_terminating(keys: &Keys, view: &View) -> Result<(), Failure> {
+    let Some(node) = keys.node(view).filter(|node| node.meta.is_terminating()) else { return Ok(()) };
+    let (name, finalizers) = (&node.key.name, &node.meta.finalizers);
+    let text = format!(
+        "the Node {name} is being deleted: its name is free once the finalizers {finalizers:?} are removed from it"
+    );
+    Err(Status::new(409, Reason::Conflict, text))
 }
 
 /// Whether `name` is an agent's. A bootstrap token does not suffice to take it.

@@ -165,6 +165,9 @@ impl Server {
         addresses.extend(vips);
         let mut identities = Identities::open(&options, &addresses, advertised.ip())?;
         identities.kubeconfig_access = credentials.kubeconfig_access;
+        if member.port.is_some() {
+            identities.bind_to(&replica.status());
+        }
         let (pki, trust) = (identities.pki(), identities.pki().trust());
         let authority = trust.authority().clone();
         let (server, _) = identities.server(std::time::SystemTime::now())?;

@@ -15,6 +15,7 @@ mod paths;
 mod publish;
 pub(crate) mod ranges;
 mod records;
+mod removal;
 mod schedule;
 mod seek;
 

@@ -177,13 +177,15 @@ fn check_bound(claims: &Claims, view: &View, now: i64) -> Result<(), TokenError>
     let mut bound = vec![("serviceaccounts", namespace, &kubernetes.serviceaccount)];
     bound.extend(kubernetes.pod.as_ref().map(|pod| ("pods", namespace, pod)));
     bound.extend(kubernetes.secret.as_ref().map(|secret| ("secrets", namespace, secret)));
-    // The node in a pod's token is only informative. A token is bound to the node itself only if it names neither a
-    // pod nor a Secret.
-    let alone = kubernetes.pod.is_none() && kubernetes.secret.is_none();
-    bound.extend(kubernetes.node.as_ref().filter(|_| alone).map(|node| ("nodes", "", node)));
+    // Unlike in kube-apiserver, a pod's token also ends with its Node, and at once: the machine may be lost.
+    bound.extend(kubernetes.node.as_ref().map(|node| ("nodes", "", node)));
     for (resource, namespace, reference) in bound {
         let key = ObjectKey::new(GroupResource::new("", resource), namespace, &reference.name);
-        let good = |object: &Arc<Object>| object.meta.uid == reference.uid && !has_ended(object, now);
+        let good = |object: &Arc<Object>| {
+            let is_deleted =
+                if resource == "nodes" { object.meta.is_terminating() } else { has_ended(object, now) };
+            object.meta.uid == reference.uid && !is_deleted
+        };
         if !view.get(&key).is_some_and(good) {
             return Err(TokenError::Unbound(format!("{key}")));
         }

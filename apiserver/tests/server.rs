@@ -44,6 +44,8 @@ mod protobuf;
 mod released_paths;
 #[path = "server/restart.rs"]
 mod restart;
+#[path = "server/revocation.rs"]
+mod revocation;
 #[path = "server/scheduling.rs"]
 mod scheduling;
 #[path = "server/servers.rs"]

@@ -81,10 +81,31 @@ pub fn remove(remove: Remove) -> BoxFuture<'static, anyhow::Result<()>> {
         if remove.name.is_empty() || remove.name.contains(['/', ':', '?', '#', '%', ' ']) {
             bail!("{:?} is no name of a server: see `litek8s server list`", remove.name);
         }
-        remove.asking.ask(Method::DELETE, &format!("{SERVERS_PATH}/{}", remove.name)).await?;
+        let answer = remove.asking.ask(Method::DELETE, &format!("{SERVERS_PATH}/{}", remove.name)).await?;
         println!("server {} is no longer wanted in the cluster", remove.name);
+        print!("{}", revocation(&remove.name, &answer));
         Ok(())
     })
+}
+
+/// What the `answer` to a removal shows to be revoked, and what is left to do.
+fn revocation(name: &str, answer: &Value) -> String {
+    let state = match serde_json::from_value::<Vec<String>>(answer["unconfirmed"].clone()).as_deref() {
+        Ok([]) => "all members refuse its certificate".to_owned(),
+        Ok(names) => format!(
+            "its certificate may still be accepted by {}: a member refuses it once it runs this version and reaches \
+             the leader",
+            names.join(", ")
+        ),
+        Err(_) => "its certificate is still accepted: upgrade the servers".to_owned(),
+    };
+    if answer["witness"] == true {
+        return format!("{state}\n");
+    }
+    format!(
+        "{state}\nits admin.kubeconfig, its node's key and its copies of the cluster's tokens and keys still work: \
+         run `kubectl delete node {name}` and, unless you erase its disk, `litek8s revoke-machine --all-keys`\n"
+    )
 }
 
 /// Sends a request, and again while the server says that it had no effect and should be repeated.
@@ -188,6 +209,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_confirmed_revocation_is_reported() {
+        let text = |answer| revocation("c", &answer);
+        assert_eq!(text(json!({"witness": true, "unconfirmed": []})), "all members refuse its certificate\n");
+        assert!(text(json!({"unconfirmed": []})).contains("admin.kubeconfig"));
+        assert!(text(json!({"unconfirmed": ["a", "b"]})).contains("may still be accepted by a, b:"));
+        assert!(text(json!({"status": "removed"})).contains("is still accepted"));
+    }
 
     #[test]
     fn servers_stand_in_columns() {

@@ -16,7 +16,7 @@ use crate::lease;
 use crate::membership::Wanted;
 use crate::record::{Data, Record};
 
-const RECORD: Record = Record("litek8s-features");
+pub(crate) const RECORD: Record = Record("litek8s-features");
 const ACTIVE: &str = "active";
 const MEMBER: &str = "member.";
 
@@ -52,9 +52,19 @@ pub const NETWORK_POLICY: Feature = Feature::new("network-policy");
 /// A member cannot be dialled, so calls reach it over its own connections or through others.
 pub const SERVERS_BEHIND_NAT: Feature = Feature { name: "servers-behind-nat", witnesses: true };
 
+/// The member's certificate has its ID. It is never activated: older members ignore the ID.
+pub(crate) const MEMBER_IDS: Feature = Feature { name: "member-ids", witnesses: true };
+
 /// The features of this version. None is ever removed.
-const KNOWN: &[Feature] =
-    &[CLUSTER_SETTINGS, JOIN_TOKENS, NODE_KEYS, CERTIFICATE_ROTATION, NETWORK_POLICY, SERVERS_BEHIND_NAT];
+const KNOWN: &[Feature] = &[
+    CLUSTER_SETTINGS,
+    JOIN_TOKENS,
+    NODE_KEYS,
+    CERTIFICATE_ROTATION,
+    NETWORK_POLICY,
+    SERVERS_BEHIND_NAT,
+    MEMBER_IDS,
+];
 
 /// The features of this version, as the record and a request to join list them.
 pub(crate) fn known() -> String {

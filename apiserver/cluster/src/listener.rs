@@ -5,18 +5,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_daemon::connections::{Limiter, Limits, Reason};
+use litek8s_daemon::connections::{Limiter, Limits, Reason, Slot};
 use litek8s_daemon::socket::tune_peer;
 use litek8s_daemon::{accept, open_files};
-use tokio::io::BufStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::peers::Peers;
-use crate::tls::{PeerTls, is_server};
+use crate::peers::{Credential, Peers};
+use crate::tls::PeerTls;
 
 /// How many authenticated connections may be open: two from each server, and the streams that are being set up. A
 /// further one is closed: it must not wait, because those may wait for it.
@@ -35,11 +34,16 @@ pub(crate) async fn serve(listener: TcpListener, tls: PeerTls, peers: Arc<Peers>
         let (tls, peers, stop, room) = (tls.clone(), peers.clone(), stop.clone(), room.clone());
         tasks.spawn(async move {
             let serving = async {
-                let greeted = tokio::time::timeout(HANDSHAKE, greet(stream, &tls)).await;
-                let stream = greeted.inspect_err(|_| slot.close(Reason::Timeout))??;
+                let greeted = tokio::time::timeout(HANDSHAKE, greet(stream, &tls, &slot)).await;
+                let (stream, credential) = greeted.inspect_err(|_| slot.close(Reason::Timeout))??;
+                if peers.refuses(&credential.subject) {
+                    slot.report_refusal(&format!("{} is no longer a member", credential.subject.name));
+                    return peers.refuse(stream).await;
+                }
                 slot.authenticate(None);
                 let _permit = room.try_acquire_owned().map_err(io::Error::other)?;
-                peers.accept(Box::new(BufStream::new(stream))).await
+                let stream = peers.revocable(stream, credential);
+                peers.accept(stream).await
             };
             let served = tokio::select! {
                 () = stop.cancelled() => Ok(()),
@@ -56,13 +60,14 @@ pub(crate) async fn serve(listener: TcpListener, tls: PeerTls, peers: Arc<Peers>
     tasks.wait().await;
 }
 
-/// Performs the TLS handshake and refuses anybody but a server or witness of this cluster.
-async fn greet(stream: TcpStream, tls: &PeerTls) -> io::Result<TlsStream<TcpStream>> {
+/// Performs the TLS handshake and refuses anybody without the certificate of a server or witness.
+async fn greet(
+    stream: TcpStream,
+    tls: &PeerTls,
+    slot: &Slot,
+) -> io::Result<(TlsStream<TcpStream>, Credential)> {
     tune_peer(&stream)?;
-    let stream = tls.acceptor.accept(stream).await?;
-    let chain = stream.get_ref().1.peer_certificates();
-    if !chain.and_then(|chain| chain.first()).is_some_and(|der| is_server(der)) {
-        return Err(io::Error::other("the other end is not a server of this cluster"));
-    }
-    Ok(stream)
+    let stream = tls.acceptor.accept(stream).await.inspect_err(|error| slot.report_handshake(error))?;
+    let credential = Credential::of(stream.get_ref().1.peer_certificates());
+    Ok((stream, credential.inspect_err(|error| slot.report_refusal(&error.to_string()))?))
 }

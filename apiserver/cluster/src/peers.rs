@@ -12,12 +12,14 @@ mod link;
 mod maintain;
 mod message;
 mod remote;
+mod revocable;
+mod revocation;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -36,6 +38,7 @@ pub(crate) use message::Identity;
 use message::{Call, Opening};
 pub use message::{Path, Port};
 use remote::Remote;
+pub(crate) use revocable::Credential;
 
 /// Requests up to this size in bytes use the link. Longer ones would delay heartbeats.
 const MAX_SHORT_CALL: usize = 64 << 10;
@@ -74,6 +77,11 @@ pub struct Peers {
     local: Local,
     tls: PeerTls,
     handler: Handler,
+    refusal: Handler,
+    /// Raft's members, of which none is refused.
+    members: Mutex<Vec<Peer>>,
+    /// Those of the open connections.
+    credentials: Mutex<Vec<Weak<Credential>>>,
     remotes: Mutex<BTreeMap<u64, Arc<Remote>>>,
     addresses: watch::Sender<AddressBook>,
     /// Those who wait for a member to dial back, by the number of their request.
@@ -92,12 +100,13 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// Links run on the current runtime until `stop`. `handler` answers the calls of other members.
+    /// Links run on the current runtime until `stop`. `handler` answers the calls of other members, and `refusal` those
+    /// of former ones.
     pub(crate) fn new(
         identity: Identity,
         local: Local,
         tls: PeerTls,
-        handler: Handler,
+        (handler, refusal): (Handler, Handler),
         stop: CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -106,6 +115,9 @@ impl Peers {
             local,
             tls,
             handler,
+            refusal,
+            members: Mutex::default(),
+            credentials: Mutex::default(),
             remotes: Mutex::default(),
             callbacks: Mutex::default(),
             serial: AtomicU64::default(),
@@ -117,6 +129,7 @@ impl Peers {
 
     /// Keeps links to the present members of `replica`, and forgets former ones.
     pub fn follow(self: &Arc<Self>, replica: &Replica) {
+        *lock(&self.members) = replica.members();
         let members = replica.members().into_iter().chain(replica.moved());
         self.set_members(&members.map(|member| (member.id, member)).collect());
         for (id, remote) in lock(&self.remotes).iter() {

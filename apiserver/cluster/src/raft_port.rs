@@ -145,15 +145,19 @@ impl RaftPort {
             let replica = receiver.clone();
             async move { replica.receive(request).await }.boxed()
         });
+        let refuser = replica.clone();
+        let refusal: Handler = Arc::new(move |request| std::future::ready(refuser.refuse(&request)).boxed());
         // The socket and the links belong to the runtime that is entered here.
         let _entered = runtime.enter();
         let listener = TcpListener::from_std(self.listener)?;
         let identity = Identity { cluster: status.cluster, member: status.node };
         let local = Local { raft: Some(listener.local_addr()?), ..local };
-        let peers = Peers::new(identity, local, tls.clone(), handler, stop.clone());
+        let peers = Peers::new(identity, local, tls.clone(), (handler, refusal), stop.clone());
         // The port is opened once, so the cell is still empty.
         let _ = self.wires.0.set(Arc::downgrade(&peers));
         peers.follow(replica);
+        runtime
+            .spawn(stop.clone().run_until_cancelled_owned(peers.clone().follow_revocations(replica.clone())));
         let serving = runtime.spawn(listener::serve(listener, tls, peers.clone(), stop));
         Ok((self.threads, serving, peers))
     }

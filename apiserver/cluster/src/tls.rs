@@ -7,6 +7,7 @@ use std::time::Duration;
 use litek8s_daemon::pki::{Leaf, Usage, inspect_der};
 use litek8s_daemon::tls::{Roots, ServingCertificate, TlsError};
 use rustls::client::Resumption;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -48,6 +49,7 @@ pub(crate) fn is_server(der: &[u8]) -> bool {
 pub struct PeerTls {
     pub(crate) acceptor: TlsAcceptor,
     pub(crate) connector: TlsConnector,
+    pub(crate) verifier: Arc<dyn ClientCertVerifier>,
     /// For requests to the API of other servers, over HTTP/2.
     pub api: TlsConnector,
 }
@@ -59,7 +61,7 @@ impl PeerTls {
         let clients = roots.clone().clients(true);
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(clients)
+            .with_client_cert_verifier(clients.clone())
             .with_cert_resolver(own.clone());
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
@@ -73,6 +75,7 @@ impl PeerTls {
         let mut api = client.clone();
         api.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self {
+            verifier: clients,
             api: TlsConnector::from(Arc::new(api)),
             acceptor: TlsAcceptor::from(Arc::new(server)),
             connector: TlsConnector::from(Arc::new(client)),

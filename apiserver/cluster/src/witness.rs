@@ -193,7 +193,7 @@ async fn vote(
         if votes() && !pass.is_member() {
             pass.note_member()?;
         }
-        match (replica.status().in_touch, votes()) {
+        match (replica.status().in_touch, votes() && !replica.status().sent_away) {
             (_, false) => ready.unready("the cluster has no such witness: stop it, run `litek8s server reset --data-dir DIR` and join again"),
             (false, true) => ready.unready("no leader is heard of"),
             (true, true) => ready.ready(),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use litek8s_cluster::subject::Subject;
 use litek8s_daemon::pki;
 
 use super::withdrawal::Checks;
@@ -21,6 +22,8 @@ pub struct PeerCertificate {
     pub(super) epoch: u32,
     /// For a node: where its binding is, and the id of this key.
     pub(super) node: Option<(Keys, String)>,
+    /// For a server or a witness.
+    pub(super) member: Option<Subject>,
     pub(super) source: Option<IpAddr>,
     pub(super) checks: Arc<Checks>,
 }
@@ -33,6 +36,7 @@ impl PeerCertificate {
         if info.common_name.is_empty() {
             return None;
         }
+        let member = Subject::of(&info);
         let mut user = UserInfo::new(info.common_name, info.organizations);
         user.groups.push(AUTHENTICATED.to_owned());
         user.extra.insert(
@@ -41,7 +45,16 @@ impl PeerCertificate {
         );
         let node = user.node_name().map(|name| (Keys::of(name), key_id(&info.public_key)));
         let (not_after, epoch) = (unix(info.not_after), pki::epoch_of(der));
-        Some(Self { user, not_after, der: der.to_vec(), epoch, node, source: None, checks: Arc::default() })
+        Some(Self {
+            user,
+            not_after,
+            der: der.to_vec(),
+            epoch,
+            node,
+            member,
+            source: None,
+            checks: Arc::default(),
+        })
     }
 
     /// The same, for a connection from `source`.

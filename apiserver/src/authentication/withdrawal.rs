@@ -1,5 +1,6 @@
-//! Client certificates that TLS accepts and the cluster no longer does: revoked ones, those of a retired CA, and those
-//! of a node that was deleted or whose name is another key's. They open no request, and their streams are closed.
+//! Client certificates that TLS accepts and the cluster no longer does: revoked ones, those of a retired CA or a former
+//! member, and those of a node that was deleted or whose name is another key's. They open no request, and their streams
+//! are closed.
 //!
 //! A request costs one comparison, and a node's two lookups besides. The rest is done once for each connection and epoch.
 
@@ -11,13 +12,14 @@ use std::task::Context;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use litek8s_cluster::tls::{SERVERS, WITNESSES};
+use litek8s_cluster::roster;
 use litek8s_machinery::status::Status;
 use litek8s_raft::{Listener, Replica, Signal};
 use litek8s_store::View;
 use tokio_util::sync::CancellationToken;
 
 use super::PeerCertificate;
+use super::token_streams::{TokenStream, TokenStreams};
 use crate::authority::Trust;
 use crate::node_keys::{self, Name, Seen};
 use crate::response::Failure;
@@ -55,10 +57,10 @@ impl PeerCertificate {
             return Ok(());
         }
         self.check_epoch(trust)?;
-        let is_bound = match self.check_node(&replica.view()) {
+        let is_bound = match self.check_holder(replica, &replica.view()) {
             Ok(is_bound) => is_bound,
-            // The node may have joined through another server a moment ago.
-            Err(_) => self.check_node(&newest(replica).await?)?,
+            // It may have joined through another server a moment ago.
+            Err(_) => self.check_holder(replica, &newest(replica).await?)?,
         };
         if self.node.is_some() && !(is_bound && self.checks.recorded.load(Ordering::Relaxed)) {
             self.record(replica, now, shutdown);
@@ -67,18 +69,17 @@ impl PeerCertificate {
     }
 
     /// The same for a certificate that a client has shown elsewhere. It records nothing.
-    pub(crate) fn is_withdrawn(&self, trust: &Trust, view: &View) -> bool {
-        self.check_epoch(trust).and_then(|()| self.check_node(view)).is_err()
+    pub(crate) fn is_withdrawn(&self, trust: &Trust, replica: &Replica, view: &View) -> bool {
+        self.check_epoch(trust).and_then(|()| self.check_holder(replica, view)).is_err()
     }
 
     fn check_epoch(&self, trust: &Trust) -> Result<(), Failure> {
         if self.checks.valid_in.load(Ordering::Relaxed) == trust.epoch() {
             return Ok(());
         }
-        let is_member = self.user.in_group(SERVERS) || self.user.in_group(WITNESSES);
         let reason = if trust.is_retired(&self.der) {
             "is of a CA that was replaced"
-        } else if !is_member && trust.is_revoked(&self.user.name, self.epoch) {
+        } else if self.member.is_none() && trust.is_revoked(&self.user.name, self.epoch) {
             "was revoked"
         } else {
             self.checks.valid_in.store(trust.epoch(), Ordering::Relaxed);
@@ -88,8 +89,13 @@ impl PeerCertificate {
         Err(Status::unauthorized(&format!("Unauthorized: the client certificate {reason}; {next}")))
     }
 
-    /// Returns whether the node's binding is complete.
-    fn check_node(&self, view: &View) -> Result<bool, Failure> {
+    /// Checks that a member or node still belongs to the cluster. Returns whether a node's binding is complete.
+    fn check_holder(&self, replica: &Replica, view: &View) -> Result<bool, Failure> {
+        if self.member.as_ref().is_some_and(|member| !roster::is_member(replica, view, member)) {
+            return Err(Status::unauthorized(
+                "Unauthorized: this server or witness is no member; it can join again after `litek8s server reset`",
+            ));
+        }
         let Some((keys, own)) = &self.node else { return Ok(true) };
         let reason = match keys.name(view) {
             Name::Unbound => return Ok(false),
@@ -123,22 +129,26 @@ impl PeerCertificate {
     }
 }
 
-/// The connections with a client certificate that have carried a watch, a tunnel or another stream.
+/// The watches, tunnels and other streams, which end with their credentials.
 #[derive(Debug, Default)]
-pub(crate) struct OpenStreams(Mutex<Vec<Weak<PeerCertificate>>>);
+pub(crate) struct OpenStreams {
+    /// The connections with a client certificate that have carried one.
+    certificates: Mutex<Vec<Weak<PeerCertificate>>>,
+    pub(crate) tokens: TokenStreams,
+}
 
 impl OpenStreams {
     pub(crate) fn add(&self, peer: &Arc<PeerCertificate>) {
         if !peer.checks.has_streams.swap(true, Ordering::Relaxed) {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(peer));
+            self.certificates.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(peer));
         }
     }
 
     /// Closes the connections whose certificates are withdrawn, and forgets those that have ended.
-    pub(crate) fn close_withdrawn(&self, trust: &Trust, view: &View) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|peer| {
+    pub(crate) fn close_withdrawn(&self, trust: &Trust, replica: &Replica, view: &View) {
+        self.certificates.lock().unwrap_or_else(PoisonError::into_inner).retain(|peer| {
             let Some(peer) = peer.upgrade() else { return false };
-            let Err(refusal) = peer.check_epoch(trust).and_then(|()| peer.check_node(view)) else {
+            let Err(refusal) = peer.check_epoch(trust).and_then(|()| peer.check_holder(replica, view)) else {
                 return true;
             };
             tracing::info!(user = peer.user.name, reason = refusal.message, "closing a connection");
@@ -148,22 +158,38 @@ impl OpenStreams {
     }
 }
 
-/// The part of a connection that fails it when its certificate is withdrawn. It is in the socket, which outlives HTTP
+/// The part of a connection that fails it when its credential is withdrawn. It is in the socket, which outlives HTTP
 /// after an upgrade.
-#[derive(Debug)]
-pub(crate) struct Withdrawal(Arc<PeerCertificate>, Listener);
+pub(crate) struct Withdrawal {
+    signal: Signal,
+    listener: Listener,
+    /// Keeps the connection among the [`OpenStreams`].
+    _credential: Arc<dyn Send + Sync>,
+}
 
 impl Withdrawal {
     pub(crate) fn of(peer: &Arc<PeerCertificate>) -> Self {
-        Self(peer.clone(), peer.checks.withdrawn.listen())
+        Self::new(&peer.checks.withdrawn, peer.clone())
     }
 
-    /// Fails once the certificate is withdrawn, and wakes the task then.
+    pub(crate) fn of_token(stream: &Arc<TokenStream>) -> Self {
+        Self::new(&stream.revoked, stream.clone())
+    }
+
+    fn new(signal: &Signal, credential: Arc<dyn Send + Sync>) -> Self {
+        Self { signal: signal.clone(), listener: signal.listen(), _credential: credential }
+    }
+
+    pub(crate) fn has_happened(&self) -> bool {
+        self.signal.was_raised()
+    }
+
+    /// Fails once the credential is withdrawn, and wakes the task then.
     pub(crate) fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if pin!(self.1.next()).poll(cx).is_ready() || self.0.checks.withdrawn.was_raised() {
+        if pin!(self.listener.next()).poll(cx).is_ready() || self.has_happened() {
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
-                "the client certificate is withdrawn",
+                "the client's credential is withdrawn",
             ));
         }
         Ok(())

@@ -61,7 +61,8 @@ async fn answer(api: &Api, ctx: &RequestContext, request: Request) -> Result<Val
 
 /// The user of a certificate whose chain the node's handshake has verified, as in a TokenReview.
 fn review(api: &Api, view: &View, der: &[u8]) -> Option<Value> {
-    let peer = PeerCertificate::read(der).filter(|peer| !peer.is_withdrawn(&api.pki.trust(), view))?;
+    let peer =
+        PeerCertificate::read(der).filter(|peer| !peer.is_withdrawn(&api.pki.trust(), &api.replica, view))?;
     let user = peer.user(api.clock.now().as_second()).ok()?;
     Some(json!({"username": user.name, "groups": user.groups, "extra": user.extra}))
 }

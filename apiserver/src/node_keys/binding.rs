@@ -37,7 +37,7 @@ pub(crate) enum Name<'a> {
     Unbound,
     /// It belongs to these keys. `complete` unless the binding has yet to learn its Node's uid.
     Bound { key: &'a str, previous_key: Option<&'a str>, complete: bool },
-    /// Its Node was deleted, and no machine has joined under it since.
+    /// Its Node was deleted or is terminating, and no machine has joined under it since.
     Deleted,
 }
 
@@ -69,9 +69,13 @@ impl Keys {
 
     /// Two lookups; nothing is parsed or allocated.
     pub(crate) fn name<'a>(&self, view: &'a View) -> Name<'a> {
+        let node = self.node(view);
+        if node.is_some_and(|node| node.meta.is_terminating()) {
+            return Name::Deleted;
+        }
         let Some(binding) = self.binding(view) else { return Name::Unbound };
         let label = |name| binding.meta.labels.get(name).map(String::as_str);
-        let (bound, present) = (label(NODE_UID), self.node(view).map(|node| node.meta.uid.as_str()));
+        let (bound, present) = (label(NODE_UID), node.map(|node| node.meta.uid.as_str()));
         match label(KEY) {
             _ if bound.is_some() && bound != present => Name::Deleted,
             Some(key) => Name::Bound { key, previous_key: label(PREVIOUS_KEY), complete: bound == present },

@@ -82,7 +82,14 @@ impl CertificateCommand {
                     println!("all servers have new certificates");
                 }
                 Self::Revoke { user, waiting } => {
+                    let rows = ask(&waiting.asking, None).await?.rows;
+                    let is_member = |row: &Row| matches!(row.holder, Holder::Server | Holder::Witness);
                     waiting.apply(&Change::Revoke { user: user.clone() }, &[Holder::Server]).await?;
+                    ensure!(
+                        !rows.iter().any(|row| row.name == user && is_member(row)),
+                        "the member {user} keeps its certificate, and only those of a user of that name are revoked: \
+                         run `litek8s server remove {user}`"
+                    );
                     println!("all servers refuse the certificates that {user} has got so far");
                     println!("every server has a new admin.kubeconfig");
                 }

@@ -25,7 +25,8 @@ pub(crate) async fn follow(api: Arc<Api>, stop: CancellationToken) {
         let (mut applied, mut reported) = (None, [None, None]);
         loop {
             let (view, now) = (api.replica.view(), api.clock.now());
-            api.open_streams.close_withdrawn(&api.pki.trust(), &view);
+            api.open_streams.close_withdrawn(&api.pki.trust(), &api.replica, &view);
+            api.open_streams.tokens.close_revoked(&api.issuer, || api.replica.view());
             api.pki.note_clocks(api.servers.clocks_of_others(&api.replica, &view, now));
             let (record, mut failure) = (RECORD.read(&view), None);
             if applied.as_ref() != Some(&record) {

@@ -70,6 +70,11 @@ impl Identities {
         })
     }
 
+    /// Makes the certificate for other servers name this member, so that its removal revokes it.
+    pub(super) fn bind_to(&mut self, member: &litek8s_raft::ReplicaStatus) {
+        self.peer = litek8s_cluster::subject::bind(self.peer.clone(), member.cluster, member.node);
+    }
+
     pub(super) fn pki(&self) -> Arc<Pki> {
         self.pki.clone()
     }

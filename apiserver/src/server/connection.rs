@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -122,14 +121,14 @@ where
     A: Fn(http::Request<Incoming>) -> F,
     F: Future<Output = Response> + Send + 'static,
 {
-    let (begin, is_upgraded) = (drain.begin.clone(), stream.is_upgraded.clone());
+    let (begin, upgrade) = (drain.begin.clone(), stream.upgrade.clone());
     let service = service_fn(move |request| {
-        let (answered, begin, is_upgraded) = (answer(request), begin.clone(), is_upgraded.clone());
+        let (answered, begin, upgrade) = (answer(request), begin.clone(), upgrade.clone());
         async move {
             let mut response = answered.await;
             // An upgraded connection is no longer the server's to close.
             if response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
-                is_upgraded.store(true, Ordering::Relaxed);
+                upgrade.get_or_init(|| response.extensions_mut().remove());
             } else if begin.was_raised() {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

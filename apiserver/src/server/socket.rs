@@ -3,8 +3,7 @@
 
 use std::io::{self, IoSlice, Write};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use litek8s_daemon::connections::Slot;
@@ -13,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use crate::authentication::Withdrawal;
+use crate::authentication::{TokenStream, Withdrawal};
 
 /// The most bytes of data in a TLS record.
 const RECORD: usize = 16 * 1024;
@@ -21,20 +20,24 @@ const RECORD: usize = 16 * 1024;
 pub(super) struct Socket {
     withdrawal: Option<Withdrawal>,
     tls: TlsStream<TcpStream>,
-    /// Set by an upgrade. From then on a write may have a whole chunk of a stream.
-    pub(super) is_upgraded: Arc<AtomicBool>,
+    /// Set by an upgrade, to its token if it has one. From then on a write may have a whole chunk of a stream.
+    pub(super) upgrade: Arc<OnceLock<Option<Arc<TokenStream>>>>,
     _slot: Arc<Slot>,
 }
 
 impl Socket {
     pub(super) fn new(tls: TlsStream<TcpStream>, slot: Arc<Slot>, withdrawal: Option<Withdrawal>) -> Self {
-        Self { withdrawal, tls, is_upgraded: Arc::default(), _slot: slot }
+        Self { withdrawal, tls, upgrade: Arc::default(), _slot: slot }
     }
 
     /// Waits until the kernel has the previous write. rustls would collect 64 KiB for a client that does not read; a
     /// smaller buffer would instead split the writes of every long list.
     fn poll_empty(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.is_upgraded.load(Ordering::Relaxed) {
+        if self.upgrade.get().is_some() {
+            // Nothing reads from a stream whose input is blocked.
+            if self.withdrawal.as_ref().is_some_and(Withdrawal::has_happened) {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
             self.tls.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
         }
         match self.tls.get_ref().1.wants_write() {
@@ -68,6 +71,9 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.withdrawal.is_none() {
+            self.withdrawal = self.upgrade.get().and_then(Option::as_ref).map(Withdrawal::of_token);
+        }
         self.withdrawal.as_mut().map_or(Ok(()), |withdrawal| withdrawal.check(cx))?;
         Pin::new(&mut self.tls).poll_read(cx, to)
     }
@@ -86,7 +92,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_empty(cx))?;
         match slices {
-            [heads @ .., data] if data.len() > RECORD && self.is_upgraded.load(Ordering::Relaxed) => {
+            [heads @ .., data] if data.len() > RECORD && self.upgrade.get().is_some() => {
                 self.poll_write_chunk(cx, heads, data)
             }
             _ => Pin::new(&mut self.tls).poll_write_vectored(cx, slices),

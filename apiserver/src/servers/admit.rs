@@ -11,13 +11,12 @@ use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use jiff::Timestamp;
 use litek8s_cluster::backup::content;
 use litek8s_cluster::membership::{Entry, Wanted, refusal};
 use litek8s_cluster::protocol::{Admission, Candidate, MEMBERS, SERVER_JOINER, SERVERS_PATH};
 use litek8s_cluster::tls::WITNESSES;
-use litek8s_cluster::{encryption, features, lease, tls};
-use litek8s_daemon::pki::{Authority, PkiError};
+use litek8s_cluster::{encryption, features, lease, roster, subject, tls};
+use litek8s_daemon::pki::PkiError;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_raft::Peer;
 use litek8s_store::{Command, Outcome, Precondition, Rejection};
@@ -161,21 +160,18 @@ where
 
 /// Gives a server a node id and the secrets that it needs. The server is not a member yet.
 async fn admit(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result<Value, Failure> {
-    if ctx.user.in_group(WITNESSES) {
+    let id = if ctx.user.in_group(WITNESSES) {
         let wanted = Wanted::read(&newest(&api.replica).await?).map_err(Status::internal)?;
-        if wanted.is_none_or(|wanted| wanted.0.get(&candidate.name).is_none_or(|entry| !entry.witness)) {
-            return Err(Status::new(403, Reason::Forbidden, "the cluster has sent this witness away"));
-        }
+        let id = wanted
+            .and_then(|wanted| wanted.0.get(&candidate.name).filter(|entry| entry.witness)?.id.parse().ok());
+        id.ok_or_else(|| Status::new(403, Reason::Forbidden, "the cluster has sent this witness away"))?
     } else {
         check(api, candidate).await?;
-    }
-    // A node id must never be used twice, even when a server name is. A random one never is.
-    let id = u64::try_from(uuid::Uuid::new_v4().as_u128() >> 65).unwrap_or(u64::MAX);
+        // A node id must never be used twice, even when a server name is. A random one never is.
+        u64::try_from(uuid::Uuid::new_v4().as_u128() >> 65).unwrap_or(u64::MAX)
+    };
     let (files, certificate) = match &candidate.request {
-        Some(request) => (
-            BTreeMap::new(),
-            Some(sign(&*api.pki.signer(api.clock.now().into())?, request, &candidate.name, api.clock.now())?),
-        ),
+        Some(request) => (BTreeMap::new(), Some(sign(api, request, &candidate.name, id)?)),
         None => {
             demand_token(ctx)?;
             tokens::write_files(api)?;
@@ -194,8 +190,10 @@ async fn admit(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
 }
 
 /// Signs a certificate that is valid at the Raft ports only.
-fn sign(authority: &Authority, request: &str, name: &str, now: Timestamp) -> Result<String, Failure> {
-    let signed = authority.sign_request(request, &tls::witness_leaf(name), SystemTime::from(now));
+fn sign(api: &Api, request: &str, name: &str, id: u64) -> Result<String, Failure> {
+    let leaf = subject::bind(tls::witness_leaf(name), api.replica.status().cluster, id);
+    let now = SystemTime::from(api.clock.now());
+    let signed = api.pki.signer(now)?.sign_request(request, &leaf, now);
     signed.map_err(|error| match matches!(error, PkiError::Request(_)) {
         true => Status::bad_request(error.to_string()),
         false => Status::internal(error),
@@ -214,8 +212,13 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
     let wanted = Wanted::read(&newest(&api.replica).await?).map_err(Status::internal)?;
     let known = wanted.as_ref().and_then(|wanted| wanted.0.get(&candidate.name));
     if known.is_none_or(|known| known.id != entry.id) {
-        // A removed witness still has a valid certificate, which must not suffice to join again.
+        // A witness's certificate must not suffice to join under another id.
         demand_token(ctx)?;
+        if roster::was_removed(&api.replica, &api.replica.view(), id) {
+            let text =
+                format!("{} was removed: it can join again after `litek8s server reset`", candidate.name);
+            return Err(Status::new(422, Reason::Invalid, text));
+        }
         // Only for a new id: a server that is known by this id has merely moved, whichever server has its old address
         // now.
         check(api, candidate).await?;
@@ -293,9 +296,12 @@ async fn check(api: &Api, candidate: &Candidate) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes a server from the wanted members. For one that is leaving already this does nothing.
+/// Removes a server from the wanted members, unless it is leaving already, and waits until the others refuse it.
 async fn remove(api: &Api, name: &str) -> Result<Value, Failure> {
-    let live = living(api, &api.replica.members()).await;
+    let wanted = Wanted::read(&newest(&api.replica).await?).map_err(Status::internal)?;
+    let members = api.replica.members();
+    let entry = wanted.unwrap_or_default().0.remove(name).or_else(|| Wanted::of(&members).0.remove(name));
+    let live = living(api, &members).await;
     edit(api, |wanted| {
         if wanted.0.remove(name).is_none() {
             if api.replica.members().iter().any(|member| member.name == name) {
@@ -319,8 +325,17 @@ async fn remove(api: &Api, name: &str) -> Result<Value, Failure> {
     .await?;
     // Deleting the Lease frees the name at once. A live server renews its Lease until it is removed.
     let lease = Command::Delete { key: lease::key(name), precondition: Precondition::default() };
-    api.replica.propose(lease, None).await.map_err(unproposed)?;
-    Ok(json!({"status": "removed"}))
+    // A server that has removed itself may be unable to write already. Its Lease then expires.
+    if let Err(error) = api.replica.propose(lease, None).await
+        && name != api.servers.own().name
+    {
+        return Err(unproposed(error));
+    }
+    let id = entry.as_ref().and_then(|entry| entry.id.parse().ok()).unwrap_or_default();
+    let unconfirmed = super::removal::unconfirmed(api, id, &members, &live).await;
+    Ok(
+        json!({"status": "removed", "witness": entry.is_some_and(|entry| entry.witness), "unconfirmed": unconfirmed}),
+    )
 }
 
 /// Changes the wanted members, and repeats that if others changed them at the same time.
@@ -334,6 +349,8 @@ async fn edit(api: &Api, change: impl Fn(&mut Wanted) -> Result<(), Failure>) ->
         if after == before {
             return Ok(());
         }
+        // Only a member that is in the roster counts as removed afterwards.
+        roster::record(&api.replica, api.clock.now()).await?;
         match api.replica.propose(after.write(&view, api.clock.now()), None).await {
             Ok(Outcome::Rejected(
                 Rejection::AlreadyExists | Rejection::RevisionMismatch { .. } | Rejection::NotFound,

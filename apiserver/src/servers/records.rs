@@ -67,6 +67,13 @@ async fn pass(api: &Api, pending: &mut Pending, warnings: &mut Warnings) {
         "records",
         announced.err().map(|error| format!("failed to record settings and features: {error}")),
     );
+    if api.servers.is_clustered() {
+        let failure = litek8s_cluster::roster::record(&api.replica, api.clock.now()).await.err();
+        warnings.report(
+            "roster",
+            failure.map(|status| format!("failed to record the members: {}", status.message)),
+        );
+    }
     let kept = tokens::keep(api, &mut pending.offer_tokens).await;
     warnings.report(
         "tokens",

@@ -26,6 +26,17 @@ fn asking(name: &str, subject: (&str, &str), signer: &str) -> (String, Value) {
     (key.serialize_pem(), object)
 }
 
+/// Runs `litek8s certificate revoke`.
+async fn revoke(server: &Running, user: &str) -> anyhow::Result<()> {
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: litek8s_apiserver::pki::CertificateCommand,
+    }
+    let kubeconfig = format!("--kubeconfig={}", server.kubeconfig_file().display());
+    <Line as clap::Parser>::parse_from(["certificate", "revoke", user, &kubeconfig]).command.run().await
+}
+
 /// Waits until a request is signed, and returns the certificate.
 async fn certificate(client: &Client, name: &str) -> String {
     let signed = |object: &Value| object["status"]["certificate"].is_string();
@@ -56,6 +67,8 @@ async fn a_machine_with_a_bootstrap_token_becomes_a_node() {
     assert_eq!(created.code, StatusCode::CREATED, "{}", created.text());
     assert_eq!(created.json()["spec"]["username"], "system:bootstrap:abcdef");
     let pem = certificate(&machine, "n1").await;
+    admin.send(Method::DELETE, "/api/v1/namespaces/kube-system/secrets/bootstrap-token-abcdef", None).await;
+    assert_eq!(machine.get(REQUESTS).await.code, StatusCode::UNAUTHORIZED);
     let node = server.client(Some((&pem, &key)), true).await;
     assert_eq!(node.get("/api/v1/nodes").await.code, StatusCode::OK);
     // A node may renew its own certificate, but not request one for another node.
@@ -111,6 +124,10 @@ async fn a_person_gets_a_certificate_from_whoever_may_approve() {
     let jane = server.client(Some((&pem, &key)), true).await;
     let me = jane.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await.json();
     assert_eq!(me["status"]["userInfo"]["username"], "jane");
+    revoke(&server, "jane").await.unwrap();
+    assert_eq!(jane.get("/api").await.code, StatusCode::UNAUTHORIZED);
+    let of_member = revoke(&server, "server").await.unwrap_err().to_string();
+    assert!(of_member.contains("litek8s server remove server"), "{of_member}");
     // A decision is final: an approved request cannot be denied.
     let mut both = admin.get(&format!("{REQUESTS}/jane")).await.json();
     both["status"]["conditions"] = json!([{"type": "Denied", "status": "True"}]);

@@ -188,18 +188,18 @@ async fn snapshots_are_written_on_a_schedule_and_the_newest_kept() {
     assert!(kept.iter().all(|path| path.file_name().unwrap().to_str().unwrap().starts_with("server-2")));
 }
 
-struct Witness {
+pub(crate) struct Witness {
     stop: CancellationToken,
     task: JoinHandle<anyhow::Result<()>>,
 }
 
 impl Witness {
-    fn start(options: witness::Options) -> Self {
+    pub(crate) fn start(options: witness::Options) -> Self {
         let stop = CancellationToken::new();
         Self { task: tokio::spawn(witness::run(options, stop.clone())), stop }
     }
 
-    async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.stop.cancel();
         self.task.await.unwrap().unwrap();
     }

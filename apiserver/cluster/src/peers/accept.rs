@@ -67,6 +67,10 @@ impl Peers {
         Arc::new(move |call: Bytes| match message::decode::<Call>(&call) {
             None => (peers.handler)(call),
             Some(Call::Paths) => std::future::ready(message::encode(&peers.paths())).boxed(),
+            Some(Call::RevocationList) => {
+                std::future::ready(message::encode(&peers.revocation_list())).boxed()
+            }
+            Some(Call::Refuses(id)) => std::future::ready(message::encode(&peers.refuses_id(id))).boxed(),
             Some(Call::DialBack { to, request }) => {
                 let dialled = peers.clone().dial_back(to, request);
                 async move { message::encode(&dialled.await.map_err(|error| error.to_string())) }.boxed()

@@ -1,5 +1,6 @@
 //! The addresses of members besides their advertised ones, in `peers.json`. After a power cut they are needed to form
-//! the quorum, before the store has applied the objects that they come from.
+//! the quorum, before the store has applied the objects that they come from. The file also has the list of revoked
+//! members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,6 +10,8 @@ use litek8s_daemon::checkpoint::Checkpoint;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use crate::roster::RevocationList;
 
 const FILE: &str = "peers.json";
 const VERSION: u32 = 1;
@@ -27,6 +30,8 @@ pub(super) struct Addresses {
 pub(super) struct AddressBook {
     version: u32,
     members: BTreeMap<u64, Addresses>,
+    #[serde(default)]
+    pub(super) revoked: RevocationList,
 }
 
 impl AddressBook {
@@ -52,7 +57,8 @@ impl AddressBook {
 
 /// Reads the file, and saves each change until `stop`. A damaged file counts as empty.
 pub(super) fn open(data_dir: Option<&Path>, stop: CancellationToken) -> watch::Sender<AddressBook> {
-    let empty = AddressBook { version: VERSION, members: BTreeMap::new() };
+    let empty =
+        AddressBook { version: VERSION, members: BTreeMap::new(), revoked: RevocationList::default() };
     let Some(data_dir) = data_dir else { return watch::Sender::new(empty) };
     let checkpoint = Checkpoint::new(data_dir, FILE);
     let saved = checkpoint.load::<AddressBook>().unwrap_or_else(|error| {

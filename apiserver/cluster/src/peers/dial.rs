@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use litek8s_daemon::socket::tune_peer;
-use tokio::io::BufStream;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,8 +13,8 @@ use tokio::time::Instant;
 use super::link::{Stream, within};
 use super::message::{self, Call, Identity, Opening};
 use super::remote::Entry;
-use super::{Peers, lock};
-use crate::tls::{HOST, is_server};
+use super::{Credential, Peers, lock};
+use crate::tls::HOST;
 use crate::wire;
 
 /// The time limit for TCP's handshake, and the least for TLS and the greeting.
@@ -32,9 +31,14 @@ pub(super) struct Greeted {
     /// Who answered; `None` for an earlier version or another cluster. Calls are sent to those all the same: each names
     /// its receiver, and their answers tell a server that its cluster was recovered without it.
     pub(super) member: Option<u64>,
+    is_removed: bool,
 }
 
 impl Greeted {
+    fn unless_removed(self) -> io::Result<Self> {
+        if self.is_removed { Err(io::Error::other("it was removed from the cluster")) } else { Ok(self) }
+    }
+
     fn verify(self, member: u64) -> io::Result<Self> {
         match self.member {
             Some(other) if other != member => Err(io::Error::other("another server has that address here")),
@@ -44,8 +48,18 @@ impl Greeted {
 }
 
 impl Peers {
-    /// Connects to whoever is at `address`.
+    /// Connects to whoever is at `address`, unless it is a former member.
     pub(super) async fn dial_address(&self, address: &str) -> io::Result<Greeted> {
+        self.connect(address).await?.unless_removed()
+    }
+
+    /// Checks that a server which joins is at `address`. If its certificate has no ID, it may look like that of a former
+    /// member until the join is recorded.
+    pub(super) async fn probe(&self, candidate: u64, address: &str) -> io::Result<()> {
+        self.connect(address).await?.verify(candidate).map(drop)
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<Greeted> {
         if address == self.local.advertised {
             return Err(io::Error::other("the server that dials has the same address"));
         }
@@ -65,7 +79,7 @@ impl Peers {
         let mut stream = self.open_adjacent(relay).await?;
         within(RELAYED_TIMEOUT, async {
             message::send(&mut stream, &Opening::Forward(member)).await?;
-            self.greet(stream).await?.verify(member)
+            self.greet(stream).await?.unless_removed()?.verify(member)
         })
         .await
     }
@@ -109,15 +123,14 @@ impl Peers {
     async fn greet(&self, stream: Stream) -> io::Result<Greeted> {
         let host = HOST.try_into().map_err(io::Error::other)?;
         let stream = self.tls.connector.connect(host, stream).await?;
-        let chain = stream.get_ref().1.peer_certificates();
-        if !chain.and_then(|chain| chain.first()).is_some_and(|der| is_server(der)) {
-            return Err(io::Error::other("the other end is not a server of this cluster"));
-        }
-        let mut stream: Stream = Box::new(BufStream::new(stream));
+        let credential = Credential::of(stream.get_ref().1.peer_certificates())?;
+        let is_removed = self.is_removed(&credential.subject);
+        let mut stream: Stream =
+            if is_removed { Box::new(stream) } else { self.revocable(stream, credential) };
         let answer = exchange(&mut stream, &message::encode(&Opening::Hello)).await?;
         let other =
             message::decode::<Identity>(&answer).filter(|other| other.cluster == self.identity.cluster);
-        Ok(Greeted { stream, member: other.map(|other| other.member) })
+        Ok(Greeted { stream, member: other.map(|other| other.member), is_removed })
     }
 }
 

@@ -67,7 +67,7 @@ impl Peers {
             raced = self.race(remote.id, self.routes(remote)) => raced,
             () = lost, if had_link => return Ok(()),
         };
-        let ((path, dialled), Greeted { mut stream, member }) =
+        let ((path, dialled), Greeted { mut stream, member, .. }) =
             raced.inspect_err(|error| remote.fail(error))?;
         if !remote.state.borrow().wants(path) {
             return Ok(());
@@ -170,7 +170,7 @@ impl Peers {
     /// # Errors
     /// Why that address did not answer, if there is no other path either.
     pub async fn reach_candidate(self: &Arc<Self>, candidate: &Peer) -> io::Result<bool> {
-        let Err(error) = self.dial(candidate.id, &candidate.address).await else { return Ok(true) };
+        let Err(error) = self.probe(candidate.id, &candidate.address).await else { return Ok(true) };
         let remote = self.remote_at(candidate);
         let linked = async {
             loop {

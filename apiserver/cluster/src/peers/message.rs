@@ -12,7 +12,7 @@ use crate::wire;
 
 const PREFIX: &[u8] = b"lk8s-link ";
 /// The longest message that is parsed, in bytes.
-const MAX_LENGTH: usize = 16 << 10;
+const MAX_LENGTH: usize = 256 << 10;
 
 /// One member of one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +85,10 @@ pub(super) enum Call {
     Paths,
     /// Asks for a connection to the member `to`. The answer is a `Result<(), String>`.
     DialBack { to: u64, request: u64 },
+    /// Asks for the receiver's list of revoked members.
+    RevocationList,
+    /// Asks whether the receiver refuses the member with this ID. The answer is a `bool`.
+    Refuses(u64),
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Bytes {

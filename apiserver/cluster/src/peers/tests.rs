@@ -11,9 +11,13 @@ use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
 
 use super::*;
+use crate::roster::RevocationList;
+use crate::subject;
 use crate::tls::leaf;
 use crate::wire;
 
+/// Stands for the member's ID in its answers to a former one.
+const REFUSED: u8 = 0;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn tls(authority: &Authority, leaf: &Leaf) -> PeerTls {
@@ -63,7 +67,7 @@ impl Member {
             raft: Some(listen),
         };
         let identity = Identity { cluster: u128::MAX, member: peer.id };
-        let peers = Peers::new(identity, local, tls.clone(), echo(id), stop.clone());
+        let peers = Peers::new(identity, local, tls.clone(), (echo(id), echo(REFUSED)), stop.clone());
         tokio::spawn(crate::listener::serve(raft, tls, peers.clone(), stop.clone()));
         Self { peers, peer, listen, api, _stop: stop.drop_guard() }
     }
@@ -95,8 +99,10 @@ fn peer(id: u8, address: SocketAddr) -> Peer {
 async fn three_sites() -> ([Member; 3], TcpSocket) {
     let (authority, closed) = (authority(&tempfile::tempdir().unwrap()), TcpSocket::new_v4().unwrap());
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let start =
-        |id: u8| Member::start(tls(&authority, &leaf("a")), id, closed.local_addr().ok().filter(|_| id > 1));
+    let start = |id: u8| {
+        let leaf = subject::bind(leaf("a"), u128::MAX, id.into());
+        Member::start(tls(&authority, &leaf), id, closed.local_addr().ok().filter(|_| id > 1))
+    };
     let all = [1, 2, 3].map(start);
     for member in &all {
         member.peers.set_members(&all.iter().map(|member| (member.peer.id, member.peer.clone())).collect());
@@ -207,4 +213,55 @@ async fn only_servers_of_the_cluster_get_an_answer() {
         assert!(Member::start(stranger, 2, None).call(&server.peer, b"x").await.is_err());
     }
     Member::start(tls(&authority, &leaf("a")), 2, None).call(&server.peer, b"x").await.unwrap();
+}
+
+async fn await_end(stream: &mut Stream) {
+    assert!(!matches!(timeout(PATIENCE, wire::read(stream)).await.unwrap(), Ok(Some(_))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_member_loses_its_streams_and_gets_only_refusals() {
+    let ([cloud, kept, removed], _closed) = three_sites().await;
+    let mut forwarded = removed.peers.tunnel(&kept.peer, Port::Api).await.unwrap().unwrap();
+    let mut dialled_back = cloud.peers.tunnel(&removed.peer, Port::Api).await.unwrap().unwrap();
+    let list = RevocationList { cluster: u128::MAX, ids: [3].into(), ..RevocationList::default() };
+    cloud.peers.enforce(list, Vec::new());
+    await_end(&mut forwarded).await;
+    await_end(&mut dialled_back).await;
+    assert!(timeout(PATIENCE, removed.peers.confirms_removal(&cloud.peer, 3)).await.unwrap());
+    let answer = removed.peers.call_at_address(&cloud.peer.address, Bytes::new()).await.unwrap();
+    assert_eq!(answer[..], [REFUSED]);
+    assert!(removed.peers.dial_via(2, 1).await.is_err());
+    assert!(cloud.peers.dial(3, &removed.listen.to_string()).await.is_err());
+    cloud.call(&kept.peer, b"x").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_from_before_a_restore_gets_only_refusals() {
+    let authority = authority(&tempfile::tempdir().unwrap());
+    let [restored, former] = [u128::MAX, 7]
+        .map(|cluster| Member::start(tls(&authority, &subject::bind(leaf("a"), cluster, 1)), 1, None));
+    let answer = former.peers.call_at_address(&restored.peer.address, Bytes::new()).await.unwrap();
+    assert_eq!(answer[..], [REFUSED]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_ends_when_its_ca_is_retired() {
+    let directory = tempfile::tempdir().unwrap();
+    let (old, new) =
+        (authority(&directory), Authority::open(directory.path(), "new", SystemTime::now()).unwrap());
+    let roots = Arc::new(litek8s_daemon::tls::Roots::new(&[old.der().to_vec()]).unwrap());
+    let own = ServingCertificate::new(&old.issue(&leaf("a"), SystemTime::now()).unwrap()).unwrap();
+    let server = Member::start(PeerTls::new(roots.clone(), Arc::new(own)).unwrap(), 1, None);
+    let client = Member::start(tls(&old, &leaf("b")), 2, None);
+    let mut stream = client.peers.dial(1, &server.peer.address).await.unwrap().stream;
+    let trust = |authorities: &[Vec<u8>]| {
+        roots.replace(authorities).unwrap();
+        server.peers.enforce(RevocationList::default(), Vec::new());
+    };
+    trust(&[old.der().to_vec(), new.der().to_vec()]);
+    wire::write(&mut stream, 1, b"x").await.unwrap();
+    assert!(wire::read(&mut stream).await.unwrap().is_some());
+    trust(&[new.der().to_vec()]);
+    await_end(&mut stream).await;
 }

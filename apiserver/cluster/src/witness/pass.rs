@@ -14,9 +14,11 @@ use litek8s_daemon::pki::{self, Identity};
 use litek8s_daemon::servers::{ServerUrl, ServersFile, merged};
 use serde::{Deserialize, Serialize};
 
+use crate::features::MEMBER_IDS;
 use crate::joining::{Proof, ask, fetch_ca, told};
 use crate::options::Heartbeat;
 use crate::protocol::{Admission, Candidate, HEARTBEAT};
+use crate::subject::Subject;
 
 /// The credentials are in one file, so that either all or none of them exist.
 const FILE: &str = "witness.json";
@@ -175,7 +177,12 @@ impl Pass {
     }
 
     fn candidate(&self) -> Candidate {
-        Candidate::new(&self.kept.name, &self.address)
+        let mut candidate = Candidate::new(&self.kept.name, &self.address);
+        if !has_id(&self.kept.certificate) {
+            let features = candidate.features.split(',').filter(|name| *name != MEMBER_IDS.name);
+            candidate.features = features.collect::<Vec<_>>().join(",");
+        }
+        candidate
     }
 
     /// Asks the cluster to make this witness a voter.
@@ -223,18 +230,25 @@ impl Pass {
         Err(last)
     }
 
-    /// Renews the certificate once two thirds of its lifetime have passed. Returns whether it did.
+    /// Renews the certificate once two thirds of its lifetime have passed, or if it lacks the ID. Returns whether it did.
     pub(super) async fn renew(&mut self) -> anyhow::Result<bool> {
         let own = pki::der_of_pem(&self.kept.certificate)?;
         let is_current = self.authorities()?.last().is_some_and(|ca| pki::is_signed_by(&own, ca));
-        if is_current && !pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now()) {
+        let is_due =
+            !is_current || pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now());
+        if !is_due && has_id(&self.kept.certificate) {
             return Ok(false);
         }
         let made = pki::key_and_request(&self.kept.name)?;
         let candidate = Candidate { witness: true, request: Some(made.request), ..self.candidate() };
         let answer = self.ask_any(Method::POST, &candidate).await?;
         let admission: Admission = serde_json::from_str(&answer).context("the server's answer")?;
-        self.kept.certificate = admission.certificate.context("the server sent no certificate")?;
+        let certificate = admission.certificate.context("the server sent no certificate")?;
+        // The server may be of a version that writes no ID.
+        if !is_due && !has_id(&certificate) {
+            return Ok(false);
+        }
+        (self.kept.certificate, self.features_recorded) = (certificate, false);
         self.kept.key = made.key;
         self.identity = Identity { certificate: self.kept.certificate.clone(), key: self.kept.key.clone() };
         self.keep()?;
@@ -256,6 +270,10 @@ impl Pass {
         }
         bail!("none of {} servers answers", known.len())
     }
+}
+
+fn has_id(certificate: &str) -> bool {
+    pki::inspect(certificate).ok().and_then(|info| Subject::of(&info)?.id()).is_some()
 }
 
 /// Obtains a server ID and a certificate with the join token.

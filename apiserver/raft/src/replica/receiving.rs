@@ -43,6 +43,16 @@ impl Replica {
         answered.unwrap_or_else(|error| message::failure(&error.to_string()))
     }
 
+    /// Answers a request of a server that the transport knows to be a former member. It is not carried out.
+    pub fn refuse(&self, request: &Bytes) -> Bytes {
+        let cluster = message::cluster_of(request);
+        match cluster.and_then(|cluster| self.succeeded(cluster)) {
+            Some(at) => message::recovered(at),
+            None if cluster == Some(self.inner.identity.cluster) => message::sent_away(),
+            None => message::failure("a message of another cluster"),
+        }
+    }
+
     async fn answer(&self, request: Request) -> io::Result<Bytes> {
         let raft = &self.inner.raft;
         Ok(match request {
