@@ -38,8 +38,8 @@ use certificate::Certificate;
 const LIMITS: Limits = Limits { total: 64, unauthenticated: 32, per_source: 16, per_client: 16 };
 /// The most responses that are computed at a time.
 const MAX_COMPUTING: usize = 4;
-/// The largest head of a request in bytes.
-const MAX_HEAD: usize = 32 << 10;
+/// The largest head of a request in bytes. An ID token may have 128 KiB.
+const MAX_HEAD: usize = 160 << 10;
 /// The time in which a new connection must have a request authorized.
 const AUTHORIZATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longer than the usual intervals of scrapes, so that they keep their connections.
@@ -127,7 +127,8 @@ impl Port {
         if handshake.client_hello().server_name() == Some(crate::peer::SERVER_NAME) {
             return Ok(self.services.containers.serve_peer(PeerConnection { handshake, slot }).await?);
         }
-        let stream = handshake.into_stream(self.certificate.acceptor().await?.config().clone()).await?;
+        let stream = handshake.into_stream(self.certificate.acceptor().await?.config().clone()).await;
+        let stream = stream.inspect_err(|error| slot.report_handshake(error))?;
         let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let peer: Option<Arc<[u8]>> = peer.map(|der| der.to_vec().into());
         let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {

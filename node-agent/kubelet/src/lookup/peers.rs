@@ -60,7 +60,9 @@ impl Backend for Host {
     fn has_left(&self, node: &str) -> bool {
         // Other components watch the Nodes, so the list is at hand.
         let listed = self.client.watch::<Node>(Selector::all()).next().now_or_never();
-        matches!(listed, Some(Change::Listed(all)) if all.iter().all(|it| it.metadata.name.as_deref() != Some(node)))
+        let Some(Change::Listed(all)) = listed else { return false };
+        let found = all.iter().find(|it| it.metadata.name.as_deref() == Some(node));
+        found.is_none_or(|node| node.metadata.deletion_timestamp.is_some())
     }
 
     fn send_volume(&self, path: &str, claim: &str, link: &Link) {

@@ -1,7 +1,9 @@
 //! Answers another agent's requests. What a request reaches follows from its ticket alone.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::net::Shutdown;
+use std::os::fd::AsFd;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use base64::Engine;
@@ -25,6 +27,17 @@ use crate::streams::{Body, Refusal};
 /// Longer than Go's clients keep an idle connection, so that no request meets its end.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_BUFFER: usize = 128 << 10;
+/// How often an open connection checks whether its client has left the cluster.
+const DEPARTURE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One connection. The thread of a move keeps it after the upgrade.
+struct Connection {
+    slot: Arc<Slot>,
+    /// A second descriptor, by which it is shut down whoever is reading or writing.
+    socket: std::net::TcpStream,
+    /// The node of its last ticket.
+    holder: Mutex<Option<String>>,
+}
 
 /// What the serving end needs of its node.
 pub(crate) trait Backend: Send + Sync {
@@ -45,9 +58,14 @@ impl Peers {
     ) -> anyhow::Result<()> {
         let stream = TlsStream::from(handshake.into_stream(self.tls().await?.config.clone()).await?);
         dial::tune(stream.get_ref().0)?;
-        let (slot, backend) = (&slot, &backend);
+        let socket = stream.get_ref().0.as_fd().try_clone_to_owned()?.into();
+        let connection = Arc::new(Connection { slot, socket, holder: Mutex::default() });
+        tokio::spawn(close_at_departure(Arc::downgrade(&connection), backend.clone()));
+        let (connection, backend) = (&connection, &backend);
         let service = service_fn(move |request| async move {
-            Ok::<_, Infallible>(self.answer(request, slot, backend).await.unwrap_or_else(Response::from))
+            Ok::<_, Infallible>(
+                self.answer(request, connection, backend).await.unwrap_or_else(Response::from),
+            )
         });
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(TokioTimer::new())
@@ -60,10 +78,11 @@ impl Peers {
     async fn answer(
         &self,
         request: Request<Incoming>,
-        slot: &Arc<Slot>,
+        connection: &Arc<Connection>,
         backend: &Arc<dyn Backend>,
     ) -> Result<Response<Body>, Refusal> {
-        let ticket = self.admit(request.headers(), slot, &**backend)?;
+        let ticket = self.admit(request.headers(), &connection.slot, &**backend)?;
+        *connection.holder.lock().unwrap_or_else(PoisonError::into_inner) = Some(ticket.grant.holder.clone());
         let purpose = &ticket.grant.purpose;
         if request.uri() == STATUS_PATH {
             match ticket.failure.get() {
@@ -81,10 +100,10 @@ impl Peers {
         } else if let Purpose::ReadVolume { path, claim } = purpose.clone()
             && request.headers().get(UPGRADE).is_some_and(|it| it == link::PROTOCOL)
         {
-            let (slot, backend) = (slot.clone(), backend.clone());
+            let (connection, backend) = (connection.clone(), backend.clone());
             Ok(upgrade(request, move |link| {
                 backend.send_volume(&path, &claim, &link);
-                drop(slot);
+                drop(connection);
             }))
         } else {
             Err(Refusal::new(StatusCode::FORBIDDEN, "the ticket is for something else"))
@@ -98,7 +117,25 @@ impl Peers {
             Some(_) => {
                 Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "the ticket has too many connections"))
             }
-            None => Err(Refusal::new(StatusCode::UNAUTHORIZED, "the ticket is unknown, or has expired")),
+            None => {
+                let reason = "the ticket is unknown, or has expired";
+                slot.report_refusal(reason);
+                Err(Refusal::new(StatusCode::UNAUTHORIZED, reason))
+            }
+        }
+    }
+}
+
+/// Closes a connection when the holder of its ticket leaves the cluster.
+async fn close_at_departure(connection: Weak<Connection>, backend: Arc<dyn Backend>) {
+    loop {
+        tokio::time::sleep(DEPARTURE_INTERVAL).await;
+        let Some(connection) = connection.upgrade() else { return };
+        let holder = connection.holder.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if holder.is_some_and(|node| backend.has_left(&node)) {
+            // An error means that it is closed already.
+            let _ = connection.socket.shutdown(Shutdown::Both);
+            return;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use litek8s_daemon::connections::{Limiter, Limits};
 use litek8s_daemon::pki::hex;
@@ -12,15 +13,23 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use super::*;
 
-struct Echo;
+/// The node `leaving` leaves once a move has begun.
+#[derive(Default)]
+struct Echo {
+    is_moving: AtomicBool,
+}
 
 impl Backend for Echo {
     fn has_left(&self, node: &str) -> bool {
-        node == "gone"
+        node == "gone" || (node == "leaving" && self.is_moving.load(Ordering::Relaxed))
     }
 
     fn send_volume(&self, path: &str, _: &str, mut link: &Link) {
         link.write_all(path.as_bytes()).and_then(|()| link.flush()).unwrap();
+        self.is_moving.store(true, Ordering::Relaxed);
+        while path == "/endless" && link.write_all(b".").and_then(|()| link.flush()).is_ok() {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
     }
 }
 
@@ -43,7 +52,7 @@ async fn granted(holder: &str, purpose: Purpose) -> anyhow::Result<Ticket> {
             let (peers, slot) = (peers.clone(), limiter.admit(from.ip()).await.unwrap());
             tokio::spawn(async move {
                 let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-                peers.serve(handshake, slot.into(), Arc::new(Echo)).await
+                peers.serve(handshake, slot.into(), Arc::new(Echo::default())).await
             });
         }
     });
@@ -153,6 +162,15 @@ async fn a_ticket_serves_one_purpose_of_a_member_at_one_agent() {
         ((&link).read_to_end(&mut path).is_err() && link.is_broken(), path)
     };
     assert_eq!(tokio::task::spawn_blocking(read).await.unwrap(), (true, b"/data".to_vec()));
+}
+
+#[tokio::test]
+async fn a_move_ends_when_its_target_leaves_the_cluster() {
+    let purpose = Purpose::ReadVolume { path: "/endless".to_owned(), claim: "a/b".to_owned() };
+    let link = Link::connect(&granted("leaving", purpose).await.unwrap()).await.unwrap();
+    // That is what the source sends in a minute.
+    let read = move || (&link).read_exact(&mut [0; 600]);
+    assert!(tokio::task::spawn_blocking(read).await.unwrap().is_err());
 }
 
 #[test]

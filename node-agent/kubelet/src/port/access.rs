@@ -9,6 +9,7 @@ use http::StatusCode;
 use k8s_openapi::api::authentication::v1::{TokenReviewStatus, UserInfo};
 use k8s_openapi::api::authorization::v1::SubjectAccessReviewStatus;
 use litek8s_client::Client;
+use litek8s_daemon::connections::Slot;
 use litek8s_daemon::pki::sha256_fingerprint;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -21,6 +22,10 @@ use crate::streams::Refusal;
 /// How long a verdict is used.
 const ALLOWED_TTL: Duration = Duration::from_secs(120);
 const REFUSED_TTL: Duration = Duration::from_secs(5);
+/// How long an approval is used before a server is asked whether its credential was revoked.
+const AUTHENTICATED_TTL: Duration = Duration::from_secs(4);
+/// How long that may take. Without an answer the approval stays, so that scrapes outlast a short outage.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_VERDICTS: usize = 256;
 /// The least time between two reviews, so that no client can load the servers in this node's name.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,9 +51,17 @@ pub(super) struct Access {
     next_review: tokio::sync::Mutex<Instant>,
 }
 
-/// Each with the end of its use.
 #[derive(Default)]
-struct Verdicts(BTreeMap<Key, (Verdict, Instant)>);
+struct Verdicts(BTreeMap<Key, Cached>);
+
+#[derive(Clone)]
+struct Cached {
+    verdict: Verdict,
+    /// The end of its use.
+    end: Instant,
+    /// When a server was last asked about the credential.
+    checked: Instant,
+}
 
 pub(super) fn unauthorized() -> Refusal {
     Refusal::new(StatusCode::UNAUTHORIZED, "Unauthorized")
@@ -60,22 +73,43 @@ impl Access {
     }
 
     /// Refuses with 401 or 403, or with 503 while no server answers.
-    pub(super) async fn check(&self, credential: Credential<'_>, subresources: Subresources) -> Verdict {
+    pub(super) async fn check(
+        &self,
+        credential: Credential<'_>,
+        subresources: Subresources,
+        slot: &Slot,
+    ) -> Verdict {
         let key = match credential {
             Credential::Certificate(der) => ("certificate", sha256_fingerprint(der), subresources),
             Credential::Token(token) => ("token", sha256_fingerprint(token.as_bytes()), subresources),
         };
-        let known = self.verdicts().get(&key, Instant::now());
-        if let Some(verdict) = known {
+        let now = Instant::now();
+        let known = self.verdicts().get(&key, now);
+        if let Some(Cached { verdict, checked, .. }) = known {
+            if verdict.is_ok() && now >= checked + AUTHENTICATED_TTL {
+                self.recheck(key, credential, slot).await?;
+            }
             return verdict;
         }
-        let reviewed = timeout(REVIEW_TIMEOUT, self.decide(credential, subresources)).await;
+        let reviewed = timeout(REVIEW_TIMEOUT, self.decide(credential, subresources, slot)).await;
         let verdict = reviewed.context("no answer in time").flatten().map_err(|error| {
             tracing::debug!(%error, "failed to review a client of the kubelet's port, refusing it");
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no API server has reviewed the credentials")
         })?;
-        self.verdicts().insert(key, verdict.clone(), Instant::now());
+        self.verdicts().insert(key, verdict.clone(), now);
         verdict
+    }
+
+    /// Refuses an approved credential that was revoked since. This does not queue with the reviews, or a flood of those
+    /// would keep the approval alive.
+    async fn recheck(&self, key: Key, credential: Credential<'_>, slot: &Slot) -> Result<(), Refusal> {
+        let now = Instant::now();
+        if let Ok(Ok(None)) = timeout(RECHECK_TIMEOUT, self.authenticate(credential, slot)).await {
+            self.verdicts().insert(key, Err(unauthorized()), now);
+            return Err(unauthorized());
+        }
+        self.verdicts().0.entry(key).and_modify(|cached| cached.checked = now);
+        Ok(())
     }
 
     fn verdicts(&self) -> MutexGuard<'_, Verdicts> {
@@ -86,13 +120,14 @@ impl Access {
         &self,
         credential: Credential<'_>,
         subresources: Subresources,
+        slot: &Slot,
     ) -> anyhow::Result<Verdict> {
         {
             let mut next = self.next_review.lock().await;
             sleep_until(*next).await;
             *next = Instant::now() + REVIEW_INTERVAL;
         }
-        let Some(user) = self.authenticate(credential).await? else { return Ok(Err(unauthorized())) };
+        let Some(user) = self.authenticate(credential, slot).await? else { return Ok(Err(unauthorized())) };
         let name = user.username.unwrap_or_default();
         for subresource in subresources {
             let attributes = json!({
@@ -113,15 +148,25 @@ impl Access {
         Ok(Err(Refusal::new(StatusCode::FORBIDDEN, message)))
     }
 
-    async fn authenticate(&self, credential: Credential<'_>) -> anyhow::Result<Option<UserInfo>> {
-        match credential {
-            Credential::Certificate(der) => ask_server(&self.client, "client-review", der.to_vec()).await,
+    async fn authenticate(
+        &self,
+        credential: Credential<'_>,
+        slot: &Slot,
+    ) -> anyhow::Result<Option<UserInfo>> {
+        let (user, reason): (Option<UserInfo>, _) = match credential {
+            Credential::Certificate(der) => {
+                (ask_server(&self.client, "client-review", der.to_vec()).await?, None)
+            }
             Credential::Token(token) => {
                 let status: TokenReviewStatus =
                     self.review("authentication", "TokenReview", json!({"token": token})).await?;
-                Ok(status.user.filter(|_| status.authenticated == Some(true)))
+                (status.user.filter(|_| status.authenticated == Some(true)), status.error)
             }
+        };
+        if user.is_none() {
+            slot.report_refusal(reason.as_deref().unwrap_or("the credential is revoked or invalid"));
         }
+        Ok(user)
     }
 
     /// Creates a review, and returns its status.
@@ -139,16 +184,17 @@ impl Access {
 }
 
 impl Verdicts {
-    fn get(&self, key: &Key, now: Instant) -> Option<Verdict> {
-        self.0.get(key).filter(|(_, end)| now < *end).map(|(verdict, _)| verdict.clone())
+    fn get(&self, key: &Key, now: Instant) -> Option<Cached> {
+        self.0.get(key).filter(|cached| now < cached.end).cloned()
     }
 
     fn insert(&mut self, key: Key, verdict: Verdict, now: Instant) {
+        self.0.remove(&key);
         let is_full = self.0.len() >= MAX_VERDICTS;
-        self.0.retain(|_, (verdict, end)| now < *end && (verdict.is_ok() || !is_full));
+        self.0.retain(|_, Cached { verdict, end, .. }| now < *end && (verdict.is_ok() || !is_full));
         if self.0.len() < MAX_VERDICTS {
             let end = now + if verdict.is_ok() { ALLOWED_TTL } else { REFUSED_TTL };
-            self.0.insert(key, (verdict, end));
+            self.0.insert(key, Cached { verdict, end, checked: now });
         }
     }
 }

@@ -35,7 +35,7 @@ impl Port {
     async fn admit(&self, head: &Parts, peer: Option<&[u8]>, slot: &Slot) -> Result<(), Refusal> {
         let credential = peer.map(Credential::Certificate).or(bearer(&head.headers).map(Credential::Token));
         let (subresources, is_served) = route(head.uri.path());
-        let user = self.access.check(credential.ok_or_else(unauthorized)?, subresources).await?;
+        let user = self.access.check(credential.ok_or_else(unauthorized)?, subresources, slot).await?;
         if head.method != Method::GET && head.method != Method::HEAD {
             Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "this port is read-only; use the API server"))
         } else if !is_served {
