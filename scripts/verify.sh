@@ -28,6 +28,7 @@ check "no new import cycle" bash -c 'python3 scripts/test_check_modules.py && py
 check "the releases' public Rust items" bash -c 'python3 scripts/test_public_items.py && python3 scripts/public_items.py check'
 check "licences and bans" cargo deny --locked --log-level error check licenses bans sources
 check "words and file shape" python3 scripts/check-text.py
+check "tests of credentials and ports" python3 scripts/check-security-tests.py
 check "links in the documentation" python3 scripts/check-links.py
 check "names and reasons in the documentation" python3 scripts/check-names.py
 check "Helm chart" python3 scripts/check-chart.py

@@ -53,6 +53,10 @@ async fn users_log_in_at_every_server_while_the_issuer_fails_and_replaces_its_ke
         prints("jane", 1, || whoami(server, &new))?;
         is_refused(&machines, server, &old, "no key of the issuer")?;
     }
+    let stricter =
+        fs::read_to_string(machines.path("auth.json"))?.replace("== true", "== true && claims.sub != 'jane'");
+    fs::write(machines.path("auth.json"), stricter)?;
+    eventually("the new rule", || is_refused(&machines, 2, &new, "claims.sub != 'jane'"))?;
     machines.cluster.passed()
 }
 

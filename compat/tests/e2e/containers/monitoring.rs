@@ -1,8 +1,10 @@
 //! The kubelet's port: Prometheus in a pod of the cloud's machine reads two nodes behind a NAT, and verifies their
 //! certificates.
 
+use std::io::Read;
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::ops::RangeInclusive;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -43,6 +45,7 @@ async fn prometheus_reads_all_nodes_and_nobody_else_does() -> Result<()> {
             ("summary", the_summary_has_the_known_load),
             ("query", the_server_keeps_restarts_disks_and_traffic),
             ("other paths", the_node_answers_like_a_kubelet_and_kube_proxy),
+            ("revoked token", a_revoked_token_loses_the_port_and_its_session),
             ("certificates", a_client_certificate_counts_until_it_is_revoked),
         ],
     )?;
@@ -212,15 +215,40 @@ fn the_node_answers_like_a_kubelet_and_kube_proxy(cluster: &Cluster) -> Result<(
     let uid = running["items"][0]["metadata"]["uid"].as_str().context("no pod runs")?;
     let log = format!("/api/v1/nodes/node-1/proxy/logs/pods/default_load_{uid}/main/0.log");
     ensure!(cluster.kubectl.ok(&["get", "--raw", &log])?.contains("records out"));
-    ensure!(
-        on_node(cluster, "curl -fsm60 --noproxy '*' http://127.0.0.1:10256/healthz")?.contains("lastUpdated")
-    );
+    for port in [10256, 10249] {
+        let health =
+            |host| on_node(cluster, &format!("curl -fsm60 --noproxy '*' http://{host}:{port}/healthz"));
+        ensure!(health("127.0.0.1")?.contains("lastUpdated") && health("10.99.0.2").is_err());
+    }
 
     let of_node = cluster.kubectl.ok(&["get", "node", "node-1", "-o", "jsonpath={..kubeletVersion}"])?;
     let of_server = raw(cluster, "/version")?;
     let of_server = of_server["gitVersion"].as_str().unwrap_or_default();
     ensure!(of_node.split('+').next() == of_server.split('+').next(), "{of_node} beside {of_server}");
     Ok(())
+}
+
+fn a_revoked_token_loses_the_port_and_its_session(cluster: &Cluster) -> Result<()> {
+    let kubectl = |line: &str| cluster.kubectl.ok(&line.split(' ').collect::<Vec<_>>());
+    kubectl("create serviceaccount ops")?;
+    kubectl("create clusterrolebinding ops --clusterrole cluster-admin --serviceaccount default:ops")?;
+    let (token, file) = (kubectl("create token ops")?, tempfile::NamedTempFile::new()?);
+    let mut config = cluster.kubectl.json(&["config", "view", "--flatten"])?;
+    config["users"][0]["user"] = json!({"token": token.trim()});
+    std::fs::write(&file, config.to_string())?;
+    let ops = litek8s_compat::Kubectl::new(file.path())?;
+    let mut exec = ops.command(&["exec", "prometheus", "--", "sh", "-c", "echo; exec sleep 600"]);
+    let mut session = exec.stdout(Stdio::piped()).spawn()?;
+    session.stdout.as_mut().context("no pipe")?.read_exact(&mut [0])?;
+    let (url, header) = (format!("{AT_HOME}/healthz"), format!("Authorization: Bearer {}", token.trim()));
+    await_status(cluster, &url, &["-H", &header], "200")?;
+    kubectl("delete serviceaccount ops")?;
+    // Less than the time for which the node remembers the token's rights.
+    within(TIMEOUT / 2, "the token's end", || {
+        ensure!(session.try_wait()?.is_some(), "its session goes on");
+        ensure!(status(cluster, &NEIGHBOUR, &url, &["-H", &header])? == "401", "the port accepts it");
+        Ok(())
+    })
 }
 
 /// Comes last: the administrator's kubeconfig is useless afterwards.
