@@ -1,6 +1,7 @@
 """Each row of security.md's tables of credentials and ports has tests, and those exist.
 
-The tests of a credential use it, revoke it as its row says, and see it refused. Those of a port are served there, and refused.
+The tests of a credential use it, revoke it as its row says, and see it refused.
+Those of a port are served there, and refused.
 """
 
 import re
