@@ -5,11 +5,11 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
-use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
+use k8s_openapi::api::core::v1::{Node, Pod, ServiceAccount, ServiceAccountTokenProjection};
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::PostParams;
-use litek8s_client::Backoff;
+use litek8s_client::{Backoff, Client};
 use serde::{Deserialize, Serialize};
 
 use super::{FetchError, Objects, request};
@@ -47,17 +47,54 @@ pub(crate) struct Token {
     pub(crate) value: String,
     /// In seconds since 1970.
     renew_at: i64,
+    /// The cluster's CA when it was issued. The key that signs tokens is replaced only together with the CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    signing_ca: Option<String>,
+    /// The uid that the Node had then. A token ends with its Node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    node_uid: Option<String>,
 }
 
 impl Token {
     /// A token that is renewed after 80 % of its life.
     pub(crate) fn new(value: String, now: i64, lifetime: i64) -> Self {
-        Self { value, renew_at: now + (lifetime / 5 * 4).clamp(RENEWAL_AGE.0, RENEWAL_AGE.1) }
+        Self {
+            value,
+            renew_at: now + (lifetime / 5 * 4).clamp(RENEWAL_AGE.0, RENEWAL_AGE.1),
+            signing_ca: None,
+            node_uid: None,
+        }
     }
 
     /// The seconds until it is to be renewed; `None` once it is.
     pub(crate) fn fresh_for(&self) -> Option<u64> {
         u64::try_from(self.renew_at - Timestamp::now().as_second()).ok().filter(|&seconds| seconds > 0)
+    }
+
+    /// Returns when it is to be renewed: for its age, or because the cluster's CA or the Node was replaced.
+    async fn until_due(&self, client: &Client) {
+        let aged = async {
+            while let Some(seconds) = self.fresh_for() {
+                tokio::time::sleep(Duration::from_secs(seconds.min(CLOCK_CHECK))).await;
+            }
+        };
+        let rotated = async {
+            let mut session = client.session().await;
+            while session.signing_ca() == self.signing_ca.as_deref() {
+                session.run(std::future::pending::<()>()).await;
+                session = client.session().await;
+            }
+        };
+        let rejoined = async {
+            let (issued, mut node) = (self.node_uid.as_ref()?, client.node());
+            let is_other = |node: &Node| node.metadata.uid.as_ref() != Some(issued);
+            node.wait_for(|node| node.as_deref().is_some_and(is_other)).await.ok().map(drop)
+        };
+        tokio::select! {
+            Some(()) = rejoined => {}
+            () = aged => {}
+            () = rotated => {}
+        }
     }
 }
 
@@ -70,6 +107,7 @@ impl Objects {
         current: Option<Token>,
     ) -> BoxStream<'static, Result<Token, FetchError>> {
         let renewal = Renewal {
+            client: self.client.clone(),
             api: Api::namespaced(self.client.kube(), namespace(pod)),
             account: pod_spec(pod).service_account_name.clone().unwrap_or_else(|| "default".to_owned()),
             lifetime: spec.expiration_seconds,
@@ -99,6 +137,7 @@ fn token_request(pod: &Pod, spec: &TokenSpec) -> TokenRequest {
 }
 
 struct Renewal {
+    client: Client,
     api: Api<ServiceAccount>,
     account: String,
     lifetime: i64,
@@ -110,21 +149,28 @@ struct Renewal {
 
 impl Renewal {
     async fn next(&mut self) -> Result<Token, FetchError> {
-        while let Some(seconds) = self.current.as_ref().and_then(Token::fresh_for) {
-            tokio::time::sleep(Duration::from_secs(seconds.min(CLOCK_CHECK))).await;
+        if let Some(current) = &self.current {
+            current.until_due(&self.client).await;
         }
         if self.failed {
             tokio::time::sleep(self.backoff.next_delay()).await;
         }
         self.failed = true;
         let parameters = PostParams::default();
-        let call = self.api.create_subresource("token", &self.account, &parameters, &self.request);
-        let answer: TokenRequest = request("token".to_owned(), call).await?;
+        let node_uid = self.client.node().borrow().as_ref().and_then(|node| node.metadata.uid.clone());
+        let call = async {
+            let signing_ca = self.client.session().await.signing_ca().map(str::to_owned);
+            let answer =
+                self.api.create_subresource("token", &self.account, &parameters, &self.request).await;
+            answer.map(|answer: TokenRequest| (answer, signing_ca))
+        };
+        let (answer, signing_ca) = request("token".to_owned(), call).await?;
         let (status, now) = (answer.status.unwrap_or_default(), Timestamp::now().as_second());
         let empty = || FetchError { object: "token".to_owned(), cause: "the answer has none".to_owned() };
         // The server may grant less than was asked for.
         let granted = status.expiration_timestamp.map_or(self.lifetime, |end| end.0.as_second() - now);
         let token = Token::new(status.token.ok_or_else(empty)?, now, granted.min(self.lifetime));
+        let token = Token { signing_ca, node_uid, ..token };
         (self.current, self.failed) = (Some(token.clone()), false);
         self.backoff.reset();
         Ok(token)
