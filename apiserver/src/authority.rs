@@ -2,6 +2,9 @@
 //! clock is fit for signing. [`pki`](crate::pki) changes it.
 
 mod clock;
+pub(crate) mod envelope;
+mod keys;
+mod revocation;
 mod state;
 
 use std::net::IpAddr;
@@ -17,6 +20,7 @@ use litek8s_daemon::tls::Roots;
 use litek8s_raft::Signal;
 
 pub(crate) use clock::wait_for_clock;
+pub(crate) use revocation::{Machine, Revocation, Stage};
 pub(crate) use state::State;
 
 /// The copy of the state that a server needs before it can reach the others.
@@ -132,6 +136,19 @@ impl Pki {
         }
     }
 
+    /// The certificate and key in `NAME.crt` and `NAME.key`.
+    pub(crate) fn read_identity(&self, name: &str) -> anyhow::Result<pki::Identity> {
+        Ok(pki::Identity {
+            certificate: self.read(&format!("{name}.crt"))?,
+            key: self.read(&format!("{name}.key"))?,
+        })
+    }
+
+    pub(crate) fn read(&self, file: &str) -> anyhow::Result<String> {
+        let path = self.directory.join(file);
+        std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
+    }
+
     /// Gives the token in `path` the present pin, if a rotation was interrupted before that.
     pub(crate) fn repin(&self, path: &Path) -> anyhow::Result<()> {
         let token = files::read_if_exists(path).ok().flatten().and_then(|text| text.parse().ok());
@@ -166,8 +183,10 @@ pub(crate) fn has_had(directory: &Path, fingerprint: &str) -> anyhow::Result<boo
     Ok(pki::pinned(&(state.bundle().unwrap_or_default() + &state.retired()), fingerprint).is_some())
 }
 
-/// Makes `ca.crt` and `ca.key` the oldest trusted CA. Joining servers and backups get these files.
+/// Makes `ca.crt` and `ca.key` the oldest trusted CA, and the other keys' files the newest. Joining servers and backups
+/// get these files.
 fn write_authority(directory: &Path, state: &State) -> anyhow::Result<()> {
+    state.keys.files().into_iter().try_for_each(|(name, text)| write(&directory.join(name), text))?;
     let Some((certificate, key)) = state.trusted().next() else { return Ok(()) };
     write(&directory.join("ca.key"), key)?;
     write(&directory.join("ca.crt"), certificate)

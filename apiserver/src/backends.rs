@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::SystemTime;
 
-use litek8s_daemon::pki::PkiError;
+use litek8s_daemon::pki::{Authority, PkiError};
 use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Revision};
 use tokio::sync::watch;
@@ -73,6 +73,18 @@ impl Aggregation {
     /// The identity of this server towards its backends.
     pub(crate) fn front_proxy(&self) -> &FrontProxy {
         &self.front_proxy
+    }
+
+    /// Changes the front proxy's CAs. Further requests use new connections, since those keep their certificate.
+    pub(crate) fn replace_front_proxy(
+        &self,
+        authority: Authority,
+        bundle: String,
+        now: SystemTime,
+    ) -> Result<(), PkiError> {
+        self.front_proxy.replace(authority, bundle, now)?;
+        self.known.write().unwrap_or_else(PoisonError::into_inner).seen = None;
+        Ok(())
     }
 
     /// The discovery and OpenAPI documents learned from the backends.

@@ -39,6 +39,7 @@ pub mod request;
 mod resource_metrics;
 pub mod response;
 pub mod reviews;
+pub mod revocation;
 mod routes;
 pub mod run;
 mod scheduler;

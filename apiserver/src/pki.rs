@@ -8,9 +8,12 @@
 
 mod command;
 mod follow;
+mod keys;
 mod report;
 mod serve;
 
 pub use command::CertificateCommand;
-pub(crate) use follow::follow;
+pub(crate) use follow::{follow, update, use_keys};
+pub(crate) use keys::distribute_keys;
+pub(crate) use report::member_certificates;
 pub(crate) use serve::{CERTIFICATES, serve};

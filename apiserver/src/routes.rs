@@ -11,7 +11,10 @@ use crate::api::Api;
 use crate::api::route::{Anonymous, PublicRoute, Request, Route, Routes};
 use crate::request::{RequestContext, RequestInfo, kubelet_operation};
 use crate::response::{Response, failure, json_answer, method_not_allowed, text};
-use crate::{aggregation, endpoints, join, monitoring, resource_metrics, reviews, servers, streams, version};
+use crate::{
+    aggregation, endpoints, join, monitoring, resource_metrics, reviews, revocation, servers, streams,
+    version,
+};
 
 /// The routes of a server.
 pub(crate) const ROUTES: Routes = Routes { public: PUBLIC, authorized: AUTHORIZED };
@@ -68,6 +71,11 @@ const AUTHORIZED: &[Route] = &[
             info.is_resource_request || info.is_under(&["/api", "/apis", "/openapi/v2", "/openapi/v3"])
         },
         serve: |api, ctx, request| Box::pin(resources(api, ctx, request)),
+    },
+    // Before the servers, among whose paths it has one.
+    Route {
+        handles: |_, info| info.path == revocation::PATH,
+        serve: |api, _, request| Box::pin(revocation::serve(api, request)),
     },
     Route {
         handles: |_, info| servers::handles(&info.path),
@@ -138,7 +146,7 @@ async fn resources(api: &Arc<Api>, ctx: RequestContext, mut request: Request) ->
 }
 
 fn jwks(api: &Api) -> Response {
-    text(StatusCode::OK, "application/jwk-set+json", api.issuer.jwks().to_string().into_bytes())
+    text(StatusCode::OK, "application/jwk-set+json", api.issuer.trusted_jwks().into_bytes())
 }
 
 fn metrics(api: &Api) -> Response {

@@ -222,6 +222,7 @@ impl Server {
             routes: crate::routes::ROUTES,
             shutdown: CancellationToken::new(),
         });
+        crate::pki::use_keys(&api, &trust.state)?;
         // Custom resources in a recovered store are served from the first request on.
         extensions::load(&api);
         let seats = options.max_requests_inflight.saturating_add(options.max_mutating_requests_inflight);

@@ -23,7 +23,7 @@ use litek8s_cluster::live::mesh_addresses;
 use litek8s_cluster::succession::{self, former, member_id};
 use serde_json::{Value, json};
 
-pub(crate) use admit::{handles, serve};
+pub(crate) use admit::{handles, remove, serve};
 pub(crate) use api_vip::report_api_vips;
 pub(crate) use converge::converge;
 pub use litek8s_cluster::live::Live;

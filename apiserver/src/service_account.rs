@@ -4,17 +4,21 @@
 mod cache;
 mod claims;
 mod keys;
+mod rotation;
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, RwLock};
 
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, Validation};
 use litek8s_daemon::pki::PkiError;
 use litek8s_store::{GroupResource, Object, ObjectKey, View};
 use serde_json::{Value, json};
 
 pub use claims::{Bound, Claims, KubernetesClaims, Reference};
+pub(crate) use rotation::pod_token_id;
 
 use crate::request::{AUTHENTICATED, UserInfo};
+use rotation::KeyRing;
 
 /// The issuer of all tokens, as in-cluster clients expect it.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
@@ -50,16 +54,15 @@ pub enum TokenError {
 
 /// Signs and verifies ServiceAccount tokens.
 pub struct Issuer {
-    encoding: EncodingKey,
-    decoding: DecodingKey,
-    header: Header,
+    ring: RwLock<Arc<KeyRing>>,
     jwks: Value,
-    checked: cache::Cache,
+    /// The [receipts](Self::receipt) of a rotation that are not in the store yet.
+    issued: Mutex<BTreeSet<String>>,
 }
 
 impl std::fmt::Debug for Issuer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Issuer").field("kid", &self.header.kid).finish_non_exhaustive()
+        f.debug_struct("Issuer").field("kid", &self.ring().header.kid).finish_non_exhaustive()
     }
 }
 
@@ -75,24 +78,11 @@ pub struct Verified {
 impl Issuer {
     /// An issuer with an ECDSA P-256 key in PKCS #8 PEM.
     pub fn from_pem(pem: &str) -> Result<Self, IssuerError> {
-        let public = keys::public(pem)?;
-        let encoding = EncodingKey::from_ec_pem(pem.as_bytes())?;
-        let decoding = DecodingKey::from_ec_components(&public.x, &public.y)?;
-        let mut header = Header::new(Algorithm::ES256);
-        header.typ = None;
-        header.kid = Some(public.kid.clone());
-        let key = json!({"use": "sig", "kty": "EC", "kid": public.kid, "crv": "P-256", "alg": "ES256",
-            "x": public.x, "y": public.y});
-        Ok(Self {
-            encoding,
-            decoding,
-            header,
-            jwks: json!({"keys": [key]}),
-            checked: cache::Cache::default(),
-        })
+        let ring = KeyRing::new(pem, &[])?;
+        Ok(Self { jwks: ring.jwks.clone(), ring: RwLock::new(Arc::new(ring)), issued: Mutex::default() })
     }
 
-    /// The public keys as a JSON Web Key Set, served at `/openid/v1/jwks`.
+    /// The public key at the start as a JSON Web Key Set.
     pub fn jwks(&self) -> &Value {
         &self.jwks
     }
@@ -110,14 +100,17 @@ impl Issuer {
 
     /// If a token that was just verified is past its `warnafter`: upstream's note about it for the audit log.
     pub(crate) fn staleness(&self, token: &str, now: i64) -> Option<String> {
-        let claims = self.checked.claims(token, || Err(())).ok()?;
+        let claims = self.ring().checked.claims(token, || Err(())).ok()?;
         let seconds = Some(now - claims.kubernetes.warnafter?).filter(|seconds| *seconds > 0)?;
         Some(format!("subject: {}, seconds after warning threshold: {seconds}", claims.sub))
     }
 
     /// Signs claims as a token.
     pub fn sign(&self, claims: &Claims) -> Result<String, TokenError> {
-        Ok(jsonwebtoken::encode(&self.header, claims, &self.encoding)?)
+        let ring = self.ring();
+        let token = jsonwebtoken::encode(&ring.header, claims, &ring.encoding)?;
+        self.add_receipts(ring.receipt_of(claims));
+        Ok(token)
     }
 
     /// Verifies a token at `now` (Unix seconds), and that the objects that it is bound to exist in `view`.
@@ -136,9 +129,8 @@ impl Issuer {
         // The library would use the system clock and all audiences; both are checked below.
         validation.validate_exp = false;
         validation.validate_aud = false;
-        let claims = self.checked.claims(token, || {
-            jsonwebtoken::decode::<Claims>(token, &self.decoding, &validation).map(|decoded| decoded.claims)
-        })?;
+        let ring = self.ring();
+        let claims = ring.checked.claims(token, || ring.decode(token, &validation))?;
         if now > claims.exp + LEEWAY {
             return Err(TokenError::Expired);
         }

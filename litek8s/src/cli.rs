@@ -119,6 +119,8 @@ pub(crate) enum Command {
     /// Check, rotate and revoke certificates, and replace the CA
     #[command(subcommand, mut_subcommand("check", with_output))]
     Certificate(litek8s_apiserver::pki::CertificateCommand),
+    /// Remove a lost server, witness or node, and replace the tokens and keys that it knew; first shows the plan
+    RevokeMachine(litek8s_apiserver::revocation::RevokeMachine),
     /// Run a disposable cluster of several nodes on this machine, and inject faults into it
     Dev(litek8s_lab::Options),
     /// Inspect virtual IPs: where they are and why, and what is wrong

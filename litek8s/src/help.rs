@@ -7,7 +7,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 5] = [
     ("Set up", "install uninstall migrate kubeconfig dev"),
     ("Inspect", "doctor tree ui query vip policy"),
-    ("Manage", "server token certificate secrets-encrypt volume backup image peer"),
+    ("Manage", "server token certificate secrets-encrypt revoke-machine volume backup image peer"),
     ("Run in the foreground", "apiserver agent witness lb controllers cni"),
     ("Other", "completion version"),
 ];
@@ -32,6 +32,7 @@ server snapshot verify backup --passphrase-file passphrase
 token create --ttl 1h
 certificate check
 secrets-encrypt status
+revoke-machine pi-2
 volume list -n shop
 volume move pvc/data -n shop --to pi-2
 backup list pvc/data -n shop

@@ -147,6 +147,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             Command::Server(Server::Reset(reset)) => reset.run().await,
             Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
             Command::Certificate(command) => interruptible(command.run_as(cli.output.format)).await,
+            Command::RevokeMachine(command) => interruptible(command.run()).await,
             Command::Token(command) => interruptible(command.run_as(cli.output.format)).await,
             Command::Dev(options) => litek8s_lab::run(options, shutdown).await,
             Command::Vip(Vip::Explain(options)) => interruptible(inspect::explain(options)).await,

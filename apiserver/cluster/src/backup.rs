@@ -27,6 +27,7 @@ use litek8s_daemon::files::{Draft, PRIVATE_FILE};
 use litek8s_raft::{Opened, Replica};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_key::{CERTIFICATES, ClusterKey};
 use crate::shared::Shared;
 use sealed::{Key, Opening, Sealing};
 
@@ -51,8 +52,11 @@ struct Head {
 /// # Errors
 /// A description of why there is none.
 pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read + Send>, String> {
-    let snapshot = replica.export().await?;
-    Ok(Box::new(Cursor::new(head(shared)?).chain(snapshot)))
+    let key = ClusterKey::read(&shared.data_dir).map_err(|error| error.to_string())?;
+    let (snapshot, head) = (replica.export().await?, head(shared)?);
+    // The key among the files has to open the records in the snapshot.
+    key.check_current(&CERTIFICATES.read(&replica.view())).map_err(|status| status.message)?;
+    Ok(Box::new(Cursor::new(head).chain(snapshot)))
 }
 
 /// Writes a backup into an unlinked file of the data directory, and verifies its checksum. Returns the file, at its

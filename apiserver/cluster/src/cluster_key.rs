@@ -2,7 +2,8 @@
 //! object, while the log, the snapshots, a witness and readers of the object see only ciphertext.
 //!
 //! It is derived from the ServiceAccount signing key by HKDF-SHA-256 (RFC 5869), with a subkey for each purpose. Every
-//! version hands that file to a joining server and includes it in backups.
+//! version hands that file to a joining server and includes it in backups. When it is replaced, the sealed records
+//! name the old key, so that a server that still has it can tell them from damaged ones.
 
 use std::io;
 use std::path::Path;
@@ -11,6 +12,14 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
+use litek8s_machinery::status::Status;
+
+use crate::record::{Data, Record};
+
+/// The record with the sealed state of the certificates and keys.
+pub const CERTIFICATES: Record = Record("litek8s-certificates");
+/// The entry of a sealed record with the [ids](ClusterKey::id) of the keys that were replaced.
+pub const REPLACED_KEYS: &str = "replaced-keys";
 
 /// The file that the key is derived from, below the data directory.
 pub(crate) const SOURCE: &str = "pki/service-account.key";
@@ -28,7 +37,7 @@ impl ClusterKey {
     }
 
     /// HKDF-Extract. White space is left out, so that other line ends give the same key.
-    fn of(pem: &str) -> Self {
+    pub fn of(pem: &str) -> Self {
         let material: String = pem.split_whitespace().collect();
         let salt = hmac::Key::new(hmac::HMAC_SHA256, b"litek8s cluster key");
         Self(hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&salt, material.as_bytes()).as_ref()))
@@ -40,6 +49,23 @@ impl ClusterKey {
         let mut key = [0; 32];
         key.copy_from_slice(hmac::sign(&self.0, &info).as_ref());
         key
+    }
+
+    /// A name of the key that only its holders can compute. It is published when the key is replaced.
+    pub fn id(&self) -> String {
+        BASE64.encode(&self.derive("replaced", b"")[..18])
+    }
+
+    /// Checks that `record` is not sealed with a successor of this key.
+    ///
+    /// # Errors
+    /// 503 if it is.
+    pub fn check_current(&self, record: &Data) -> Result<(), Status> {
+        if record.get(REPLACED_KEYS).is_some_and(|ids| ids.contains(&self.id())) {
+            return Err(Status::service_unavailable("this server does not have the cluster's new keys yet")
+                .retry_after(1));
+        }
+        Ok(())
     }
 
     fn cipher(&self, purpose: &str) -> Option<RandomizedNonceKey> {

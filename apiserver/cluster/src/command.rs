@@ -69,7 +69,7 @@ pub fn list_as(list: List, format: Format) -> BoxFuture<'static, anyhow::Result<
         format.print(table(&members) + &api_vips(&members), &members)?;
         let warning = members["warning"]["message"].as_str().zip(members["warning"]["fix"].as_str());
         if let (Format::Text, Some((message, fix))) = (format, warning) {
-            eprintln!("Warning: {message}; {fix}");
+            litek8s_daemon::errln!("Warning: {message}; {fix}");
         }
         Ok(())
     })

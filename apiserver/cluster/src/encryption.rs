@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub(crate) use cluster::answer;
-pub use cluster::{follow, handle, handles};
+pub use cluster::{follow, handle, handles, pending, rotate};
 pub(crate) use keys::{REPLACED, set_damaged_keys_aside};
 
 use disk::EncryptedDisk;

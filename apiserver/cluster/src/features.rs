@@ -44,6 +44,8 @@ pub const JOIN_TOKENS: Feature = Feature::new("join-tokens");
 pub const NODE_KEYS: Feature = Feature::new("node-keys");
 /// Certificates are revoked, and the CA is rotated.
 pub const CERTIFICATE_ROTATION: Feature = Feature { name: "certificate-rotation", witnesses: true };
+/// A lost machine is revoked, and the keys of ServiceAccounts, the front proxy and the sealed records are replaced.
+pub const KEY_ROTATION: Feature = Feature { name: "key-rotation", witnesses: true };
 
 /// Pods are fenced for network policy, and nodes may read their NodePolicies. It is never activated: nothing stored
 /// depends on it, so it is used while no member lags.
@@ -64,6 +66,7 @@ const KNOWN: &[Feature] = &[
     NETWORK_POLICY,
     SERVERS_BEHIND_NAT,
     MEMBER_IDS,
+    KEY_ROTATION,
 ];
 
 /// The features of this version, as the record and a request to join list them.

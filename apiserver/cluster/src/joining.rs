@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::protocol::{Admission, CA_PATH, Candidate, SERVER_TOKEN_USER, SERVERS_PATH, Settings};
-use crate::retry;
 use crate::shared::SHARED;
+use crate::{cluster_key, retry};
 
 /// The timeout of a request to another server.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -120,6 +120,12 @@ impl Application<'_> {
     /// Writes the shared files, each with mode 0600.
     fn keep(&self, shared: &BTreeMap<String, String>) -> anyhow::Result<()> {
         files::private_directory(&self.data_dir.join("pki"))?;
+        let held = files::read_if_exists(&self.data_dir.join(cluster_key::SOURCE))?;
+        let state = self.data_dir.join("pki/state.json");
+        // It would bring back the keys that the cluster has replaced since this server was a member.
+        if held.as_ref() != shared.get(cluster_key::SOURCE) && state.exists() {
+            std::fs::remove_file(&state).with_context(|| format!("remove {}", state.display()))?;
+        }
         for name in SHARED {
             let text = shared.get(name).with_context(|| format!("the server did not send {name}"))?;
             let path = self.data_dir.join(name);

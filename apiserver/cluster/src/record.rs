@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use litek8s_machinery::status::Status;
 use litek8s_raft::Replica;
-use litek8s_store::{ObjectKey, Outcome, Rejection, View};
+use litek8s_store::{Command, ObjectKey, Outcome, Rejection, View};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -40,6 +40,15 @@ impl Record {
         found.map(|ConfigMap { data }| data).unwrap_or_default()
     }
 
+    /// The command that stores `data`, unless the record has changed since `view`.
+    pub fn write(self, view: &View, now: Timestamp, data: &Data) -> Command {
+        let found = view.get(&self.key());
+        let object = found.and_then(|object| serde_json::from_slice::<Value>(&object.json).ok());
+        let mut object = object.unwrap_or_else(|| config_map(&self.key(), now));
+        object["data"] = json!(data);
+        put(found.map(|found| &**found), self.key(), &object)
+    }
+
     /// Applies `change` to the newest data, again after a conflict. Nothing is written if it changes nothing.
     pub async fn update<T>(
         self,
@@ -55,11 +64,7 @@ impl Record {
             if after == before {
                 return Ok(result);
             }
-            let found = view.get(&self.key());
-            let object = found.and_then(|object| serde_json::from_slice::<Value>(&object.json).ok());
-            let mut object = object.unwrap_or_else(|| config_map(&self.key(), now));
-            object["data"] = json!(after);
-            let command = put(found.map(|found| &**found), self.key(), &object);
+            let command = self.write(&view, now, &after);
             match replica.propose(command, None).await.map_err(unproposed)? {
                 Outcome::Rejected(
                     Rejection::AlreadyExists | Rejection::RevisionMismatch { .. } | Rejection::NotFound,

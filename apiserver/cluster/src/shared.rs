@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::{files, text};
@@ -33,7 +33,7 @@ pub const AGENT_TOKEN: &str = "agent-token";
 pub struct Shared {
     pub(crate) data_dir: PathBuf,
     paths: BTreeMap<&'static str, PathBuf>,
-    key: OnceLock<ClusterKey>,
+    key: Mutex<Option<ClusterKey>>,
     /// The permanent join tokens, as the files have them.
     tokens: Mutex<Vec<JoinToken>>,
     /// Whether the files are yet to be compared with the cluster's records.
@@ -56,10 +56,16 @@ impl Shared {
 
     /// The key that seals the secrets of the servers in the store.
     pub fn key(&self) -> io::Result<ClusterKey> {
-        match self.key.get() {
+        let mut cached = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*cached {
             Some(key) => Ok(key.clone()),
-            None => ClusterKey::read(&self.data_dir).map(|key| self.key.get_or_init(|| key).clone()),
+            None => ClusterKey::read(&self.data_dir).map(|key| cached.insert(key).clone()),
         }
+    }
+
+    /// Seals with `key` from now on. The caller writes its file.
+    pub fn replace_key(&self, key: ClusterKey) {
+        *self.key.lock().unwrap_or_else(PoisonError::into_inner) = Some(key);
     }
 
     /// The tokens in the files.

@@ -1,11 +1,14 @@
 //! What all servers agree on about certificates, and the changes that commands make to it. No file, store or clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use anyhow::Context;
 use litek8s_daemon::pki::{Authority, Identity};
 use serde::{Deserialize, Serialize};
+
+use super::keys::Keys;
+use super::revocation::Revocation;
 
 /// How many CAs are remembered. Each but the oldest adds a certificate to every chain, and rustls follows six.
 const MAX_AUTHORITIES: usize = 5;
@@ -19,6 +22,14 @@ pub(crate) struct State {
     pub(crate) revoked: BTreeMap<String, u32>,
     /// Oldest first. Empty until the first rotation: the CA is then only in `ca.crt` and `ca.key`.
     authorities: Vec<Generation>,
+    #[serde(default)]
+    pub(crate) keys: Keys,
+    /// The last revocation of lost machines.
+    #[serde(default)]
+    pub(crate) revocation: Option<Revocation>,
+    /// The SHA-256 of each passphrase of backups that a lost machine knew.
+    #[serde(default)]
+    pub(crate) exposed_passphrases: BTreeSet<String>,
 }
 
 /// One CA, in PEM.
@@ -86,9 +97,11 @@ impl State {
 
     /// Adds a CA that signs from now on, unless a rotation is under way. `first` is the CA in the files.
     pub(crate) fn begin_rotation(&mut self, first: &Identity, now: SystemTime) -> anyhow::Result<()> {
-        if self.is_rotating() {
-            return Ok(());
-        }
+        if self.is_rotating() { Ok(()) } else { self.add_authority(first, now) }
+    }
+
+    /// Adds a CA that signs from now on.
+    pub(crate) fn add_authority(&mut self, first: &Identity, now: SystemTime) -> anyhow::Result<()> {
         if self.authorities.is_empty() {
             self.add(first.clone(), String::new());
         }

@@ -34,7 +34,7 @@ pub(crate) struct Backend {
     pub(crate) version_priority: i64,
     /// Why requests are not sent to it: reason and message of the condition `Available`.
     pub(crate) unavailable: Option<String>,
-    /// A hash of everything that the connection depends on (Service, CA bundle, uid).
+    /// A hash of everything that the connection depends on (Service, CA bundles, uid).
     pub(crate) print: u64,
     client: Arc<Result<Client, String>>,
 }
@@ -61,7 +61,7 @@ impl Backend {
         let service = ServicePort::of(&spec["service"]);
         let insecure = spec["insecureSkipTLSVerify"] == true;
         let mut hasher = DefaultHasher::new();
-        (&object.meta.uid, &service, text("caBundle"), insecure).hash(&mut hasher);
+        (&object.meta.uid, &service, text("caBundle"), insecure, front_proxy.ca()).hash(&mut hasher);
         let print = hasher.finish();
         let client = match before {
             Some(before) if before.print == print => before.client.clone(),

@@ -3,7 +3,7 @@
 //! authentication).
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use litek8s_daemon::pki::{Authority, Identity, Leaf, PkiError, Usage};
@@ -18,7 +18,10 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The CA and the current client certificate. New connections use the current one.
 pub(crate) struct FrontProxy {
-    authority: Authority,
+    /// Locked while the certificate's files are written.
+    authority: Mutex<Authority>,
+    /// The CAs that backends should trust, in PEM.
+    bundle: RwLock<String>,
     directory: std::path::PathBuf,
     current: Arc<Current>,
 }
@@ -30,14 +33,29 @@ impl FrontProxy {
     /// Opens `front-proxy-ca` and `front-proxy-client` in `directory`, or creates them.
     pub(super) fn open(directory: &Path, now: SystemTime) -> Result<Self, PkiError> {
         let authority = Authority::open(directory, "front-proxy-ca", now)?;
-        let front_proxy = Self { authority, directory: directory.to_owned(), current: Arc::default() };
+        let (bundle, authority) = (RwLock::new(authority.pem().to_owned()), Mutex::new(authority));
+        let front_proxy =
+            Self { authority, bundle, directory: directory.to_owned(), current: Arc::default() };
         front_proxy.refresh(now)?;
         Ok(front_proxy)
     }
 
-    /// The CA's certificate (PEM).
-    pub(crate) fn ca(&self) -> &str {
-        self.authority.pem()
+    /// The certificates of the trusted CAs (PEM).
+    pub(crate) fn ca(&self) -> String {
+        self.bundle.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Takes a certificate of `authority`, which is among the CAs of `bundle`.
+    pub(super) fn replace(
+        &self,
+        authority: Authority,
+        bundle: String,
+        now: SystemTime,
+    ) -> Result<(), PkiError> {
+        *self.authority.lock().unwrap_or_else(PoisonError::into_inner) = authority;
+        self.refresh(now)?;
+        *self.bundle.write().unwrap_or_else(PoisonError::into_inner) = bundle;
+        Ok(())
     }
 
     /// A resolver that always gives the current client certificate.
@@ -55,7 +73,8 @@ impl FrontProxy {
             usage: Usage::Client,
             life: YEAR,
         };
-        let (identity, new) = self.authority.identity(&self.directory, NAME, &leaf, now)?;
+        let authority = self.authority.lock().unwrap_or_else(PoisonError::into_inner);
+        let (identity, new) = authority.identity(&self.directory, NAME, &leaf, now)?;
         if new {
             tracing::info!("the certificate for aggregated servers is made");
         }

@@ -64,7 +64,13 @@ impl RemoteJob {
                     format!("the snapshot's passphrase: {error}"),
                 ))
             })?;
+            let digest = litek8s_daemon::pki::sha256_fingerprint(passphrase.as_bytes());
             let written = temporary(&self.api.replica, &self.api.shared, passphrase).await;
+            // After the keys were read, which may have been replaced meanwhile.
+            if self.api.pki.trust().state.exposed_passphrases.contains(&digest) {
+                let message = "a lost machine knew the snapshot's passphrase: put a new SNAPSHOT_PASSPHRASE into the Secret";
+                return Err(Error::Refused(Cause::new(Reason::InvalidConfig, message)));
+            }
             let (file, length) = written.map_err(|error| {
                 Error::Refused(Cause::new(
                     "SnapshotFailed",

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use litek8s_daemon::join_token::{JoinToken, JoinTokenError};
 use litek8s_daemon::{files, text};
 
-pub(crate) use bearer::{admits_node, joining_server};
+pub(crate) use bearer::{admits_node, joining_server, verify_again};
 pub use command::{Permanent, TokenCommand};
-pub(crate) use serve::{TOKENS, serve};
+pub(crate) use serve::{TOKENS, replace_all, reseal, serve};
 pub(crate) use sync::{keep, write_files};
 
 /// Another name of the token for servers in the data directory. That token lets nodes join as well.

@@ -99,4 +99,8 @@ impl TokenSigner for Signer<'_> {
         let claims = Claims::new((&*secret.key.namespace, reference(account)), bound, audiences, times, id);
         self.0.issuer.sign(&claims).ok()
     }
+
+    fn is_outdated(&self, token: &str) -> bool {
+        self.0.pki.trust().state.keys.newest().is_some() && self.0.issuer.is_of_other_key(token)
+    }
 }

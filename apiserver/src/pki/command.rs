@@ -132,7 +132,7 @@ impl Waiting {
                 );
             }
             if progress != shown {
-                println!("{progress}");
+                litek8s_daemon::outln!("{progress}");
                 shown = progress;
             }
             tokio::time::sleep(POLL).await;

@@ -4,18 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use litek8s_cluster::record::{Data, Record};
+use litek8s_cluster::cluster_key::{CERTIFICATES as RECORD, ClusterKey, REPLACED_KEYS};
+use litek8s_cluster::record::Data;
 use litek8s_machinery::status::Status;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
-use crate::authority::{State, Trust};
+use crate::authority::{State, Trust, envelope};
 use crate::bootstrap;
 use crate::response::Failure;
 
-const RECORD: Record = Record("litek8s-certificates");
 /// The key of the sealed state in the record.
 const STATE: &str = "state";
+/// The key of the envelopes with the newest cluster key.
+const ENVELOPES: &str = "envelopes";
 const PURPOSE: &str = "certificates";
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -53,7 +55,7 @@ pub(crate) async fn follow(api: Arc<Api>, stop: CancellationToken) {
 
 /// Brings this server and the record to the newer of their states. Returns whether they have the same.
 async fn apply(api: &Api, record: &Data) -> anyhow::Result<bool> {
-    let (stored, own) = (read(api, record)?, api.pki.trust());
+    let (stored, own) = (read(&key_of(api, record)?, record)?, api.pki.trust());
     if stored.epoch < own.epoch() {
         // Deleting the record, or putting an old one back, must not undo a revocation.
         let status = api.replica.status();
@@ -74,7 +76,9 @@ async fn apply(api: &Api, record: &Data) -> anyhow::Result<bool> {
         );
     }
     let repinned = api.shared.update_tokens(|token| trust.repinned(token));
-    api.pki.adopt(trust)?;
+    // Before the CA: a node that sees a new one asks for new tokens.
+    let used = use_keys(api, &trust.state);
+    api.pki.adopt(trust).and(used)?;
     repinned.map_err(anyhow::Error::msg)?;
     let leadership = *api.replica.leadership().borrow();
     if leadership.leader {
@@ -84,26 +88,62 @@ async fn apply(api: &Api, record: &Data) -> anyhow::Result<bool> {
     Ok(true)
 }
 
+/// Takes the keys of ServiceAccounts, sealed records and the front proxy into use, if they were ever replaced.
+pub(crate) fn use_keys(api: &Api, state: &State) -> anyhow::Result<()> {
+    if let Some(((signing, trusted), newest)) = state.keys.service_account().zip(state.keys.newest()) {
+        api.issuer.replace_keys(signing, trusted)?;
+        api.shared.replace_key(ClusterKey::of(newest));
+    }
+    if let Some((authority, bundle)) = state.keys.front_proxy()? {
+        api.aggregation.replace_front_proxy(authority, bundle, api.clock.now().into())?;
+    }
+    Ok(())
+}
+
+/// This server's cluster key or, if the record replaces that, the one in its envelope.
+fn key_of(api: &Api, record: &Data) -> anyhow::Result<ClusterKey> {
+    let key = api.shared.key()?;
+    if key.check_current(record).is_ok() {
+        return Ok(key);
+    }
+    let own = api.pki.read("peer.key")?;
+    let mut envelopes = record.get(ENVELOPES).into_iter().flat_map(|all| all.split(' '));
+    envelopes.find_map(|sealed| envelope::open(&key, &own, sealed)).map(|pem| ClusterKey::of(&pem)).context(
+        "the keys were replaced without this server: copy pki/state.json from another server, and restart this one",
+    )
+}
+
+/// Puts `state` into a record.
+pub(super) fn write(key: &ClusterKey, state: &State, record: &mut Data) -> anyhow::Result<()> {
+    record.insert(STATE.to_owned(), key.seal(PURPOSE, &serde_json::to_vec(state)?)?);
+    if !state.keys.replaced.is_empty() {
+        record.insert(REPLACED_KEYS.to_owned(), state.keys.replaced.join(" "));
+        record.insert(ENVELOPES.to_owned(), state.keys.envelopes.join(" "));
+    }
+    Ok(())
+}
+
 /// The state in a record. One that no server of this cluster sealed counts as none.
-fn read(api: &Api, record: &Data) -> anyhow::Result<State> {
+pub(super) fn read(key: &ClusterKey, record: &Data) -> anyhow::Result<State> {
     let Some(sealed) = record.get(STATE) else { return Ok(State::default()) };
-    let Some(json) = api.shared.key()?.open(PURPOSE, sealed) else { return Ok(State::default()) };
+    let Some(json) = key.open(PURPOSE, sealed) else { return Ok(State::default()) };
     serde_json::from_slice(&json).context("read the state")
 }
 
 /// Changes the newest state, and returns the result.
-pub(super) async fn update(
+pub(crate) async fn update(
     api: &Api,
     change: impl Fn(&mut State) -> Result<(), Failure>,
 ) -> Result<State, Failure> {
     let updated = RECORD.update(&api.replica, api.clock.now(), |record| {
-        let (stored, own) = (read(api, record).map_err(Status::internal)?, api.pki.trust());
+        let key = key_of(api, record).map_err(Status::internal)?;
+        let (stored, own) = (read(&key, record).map_err(Status::internal)?, api.pki.trust());
         let mut state = if stored.epoch < own.epoch() { own.state.clone() } else { stored.clone() };
         change(&mut state)?;
         if state != stored {
-            let json = serde_json::to_vec(&state).map_err(Status::internal)?;
-            let sealed = api.shared.key().and_then(|key| key.seal(PURPOSE, &json));
-            record.insert(STATE.to_owned(), sealed.map_err(Status::internal)?);
+            // This server may have got new keys since `key` was read.
+            let key = state.keys.newest().map_or(key, ClusterKey::of);
+            write(&key, &state, record).map_err(Status::internal)?;
         }
         Ok(state)
     });

@@ -81,10 +81,7 @@ impl Report {
         let mut rows: Vec<Row> =
             authorities.map(|ca| row(Holder::Ca, ca.common_name, Some((0, ca.not_after)), 0)).collect();
 
-        let mut members = api.replica.members();
-        members.sort_by(|one, other| one.name.cmp(&other.name));
-        let shown = futures::future::join_all(members.iter().map(|member| shown_by(api, member))).await;
-        for (member, der) in members.into_iter().zip(shown) {
+        for (member, der) in member_certificates(api).await {
             let seen =
                 der.and_then(|der| Some((pki::epoch_of(&der), pki::inspect_der(&der).ok()?.not_after)));
             rows.push(match member.witness {
@@ -103,6 +100,14 @@ impl Report {
         let names: Vec<String> = pending.map(|row| format!("{} {}", row.holder.name(), row.name)).collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
+}
+
+/// All members by name, each with the certificate that it shows now.
+pub(crate) async fn member_certificates(api: &Api) -> Vec<(Peer, Option<Vec<u8>>)> {
+    let mut members = api.replica.members();
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let shown = futures::future::join_all(members.iter().map(|member| shown_by(api, member))).await;
+    members.into_iter().zip(shown).collect()
 }
 
 /// The certificate of a member for the Raft ports, in DER. A server replaces this one last.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use litek8s_cluster::features::{self, CERTIFICATE_ROTATION};
-use litek8s_daemon::pki::Identity;
 use litek8s_machinery::status::{Reason, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -71,8 +70,7 @@ async fn make(api: &Api, change: &Change) -> Result<State, Failure> {
         Change::BeginCaRotation => {
             let now = api.clock.now().into();
             api.pki.check_clock(now)?;
-            let read = |name| std::fs::read_to_string(api.pki.directory.join(name)).map_err(Status::internal);
-            let first = Identity { certificate: read("ca.crt")?, key: read("ca.key")? };
+            let first = api.pki.read_identity("ca").map_err(Status::internal)?;
             update(api, |state| state.begin_rotation(&first, now).map_err(Status::internal)).await
         }
         Change::FinishCaRotation { force } => finish(api, *force).await,
@@ -124,6 +122,11 @@ async fn finish(api: &Api, force: bool) -> Result<State, Failure> {
     update(api, |state| {
         if state.since() != observed.since() {
             return Err(conflict("another rotation has begun meanwhile".to_owned()));
+        }
+        if state.revocation.as_ref().is_some_and(|it| it.all_keys && it.retired == 0) {
+            return Err(conflict(
+                "`litek8s revoke-machine` is replacing the CA, and finishes by itself".to_owned(),
+            ));
         }
         state.finish_rotation();
         Ok(())

@@ -44,6 +44,7 @@ const PARTS: &[(&str, Part)] = &[
     ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
     ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),
     ("pki", |u| Box::pin(crate::pki::follow(u.api, u.stop))),
+    ("token-receipts", |u| Box::pin(crate::revocation::store_receipts(u.api, u.stop))),
     ("node-keys", |u| Box::pin(crate::join::prune_bindings(u.api, u.stop))),
     ("certificates", |u| Box::pin(u.identities.renew(u.serving, u.for_servers, u.stop))),
     ("encryption", |u| match u.api.encryption.clone() {

@@ -50,10 +50,11 @@ where
     B: hyper::body::Body<Data = Bytes> + Send,
     B::Error: Into<BoxError>,
 {
-    let method = request.method().clone();
+    let (method, headers) = (request.method().clone(), request.headers().clone());
     let rest = ctx.info.path.strip_prefix(SERVERS_PATH).unwrap_or_default().trim_start_matches('/');
     if method == Method::GET && ctx.info.path == SNAPSHOT_PATH {
-        return snapshot(api, ctx).await.unwrap_or_else(|status| failure(&status));
+        let answer = snapshot(api, ctx).await;
+        return tokens::verify_again(api, &headers).and(answer).unwrap_or_else(|status| failure(&status));
     }
     let answered = match (method, rest) {
         (method, rest) if encryption::handles(&method, rest) => match &api.encryption {
@@ -69,7 +70,10 @@ where
             Err(status) => Err(status),
         },
         (Method::POST, "") => match candidate(ctx, request).await {
-            Ok(candidate) => admit(api, ctx, &candidate).await,
+            Ok(candidate) => {
+                let answer = admit(api, ctx, &candidate).await;
+                tokens::verify_again(api, &headers).and(answer)
+            }
             Err(status) => Err(status),
         },
         (Method::PUT, name) if !name.is_empty() => match candidate(ctx, request).await {
@@ -297,7 +301,7 @@ async fn check(api: &Api, candidate: &Candidate) -> Result<(), Failure> {
 }
 
 /// Removes a server from the wanted members, unless it is leaving already, and waits until the others refuse it.
-async fn remove(api: &Api, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn remove(api: &Api, name: &str) -> Result<Value, Failure> {
     let wanted = Wanted::read(&newest(&api.replica).await?).map_err(Status::internal)?;
     let members = api.replica.members();
     let entry = wanted.unwrap_or_default().0.remove(name).or_else(|| Wanted::of(&members).0.remove(name));

@@ -88,24 +88,35 @@ pub async fn handle(
     now: Timestamp,
     path: &str,
 ) -> Result<Value, Status> {
-    let raise = async |next: &(dyn Fn(u64) -> u64 + Sync)| {
-        let change = |data: &mut Data| {
-            data.insert(GENERATION.to_owned(), next(generation(data)).to_string());
-            Ok(())
-        };
-        RECORD.update(replica, now, change).await
-    };
     if path.ends_with("/enable") {
-        raise(&|wanted| wanted.max(1)).await?;
+        raise(replica, now, |wanted| wanted.max(1)).await?;
     } else if path.ends_with("/rotate") {
-        // New members start at 1 whatever the record says, and the record may have been deleted.
-        let members = survey(encryption, replica, &replica.view()).await.members;
-        let highest =
-            members.into_iter().filter_map(|member| Some(member.report?.generation)).fold(1, u64::max);
-        raise(&|wanted| wanted.max(highest).saturating_add(1)).await?;
+        rotate(encryption, replica, now).await?;
     }
     let view = newest(replica).await?;
     serde_json::to_value(survey(encryption, replica, &view).await).map_err(Status::internal)
+}
+
+async fn raise(replica: &Replica, now: Timestamp, next: impl Fn(u64) -> u64) -> Result<(), Status> {
+    let change = |data: &mut Data| {
+        data.insert(GENERATION.to_owned(), next(generation(data)).to_string());
+        Ok(())
+    };
+    RECORD.update(replica, now, change).await
+}
+
+/// Has every member replace its key.
+pub async fn rotate(encryption: &Encryption, replica: &Replica, now: Timestamp) -> Result<(), Status> {
+    // New members start at 1 whatever the record says, and the record may have been deleted.
+    let members = survey(encryption, replica, &replica.view()).await.members;
+    let highest = members.into_iter().filter_map(|member| Some(member.report?.generation)).fold(1, u64::max);
+    raise(replica, now, |wanted| wanted.max(highest).saturating_add(1)).await
+}
+
+/// The names of the members that do not confirm the wanted key.
+pub async fn pending(encryption: &Encryption, replica: &Replica) -> Vec<String> {
+    let Survey { generation, members } = survey(encryption, replica, &replica.view()).await;
+    members.into_iter().filter(|member| !member.has_reached(generation)).map(|member| member.name).collect()
 }
 
 /// Asks all members, and tells the witness the wanted generation once all servers have it. A rotation empties the

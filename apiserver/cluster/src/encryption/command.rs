@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
+use litek8s_daemon::outln;
 use litek8s_daemon::output::{Format, align};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -85,10 +86,10 @@ impl Change {
         let mut shown = Vec::new();
         loop {
             let lines: Vec<String> = table(&survey).lines().map(str::to_owned).collect();
-            lines.iter().filter(|line| !shown.contains(*line)).for_each(|line| println!("{line}"));
+            lines.iter().filter(|line| !shown.contains(*line)).for_each(|line| outln!("{line}"));
             shown = lines;
             if survey.is_complete() {
-                println!("{}", summary(&survey));
+                outln!("{}", summary(&survey));
                 return Ok(());
             }
             if Instant::now() >= deadline {

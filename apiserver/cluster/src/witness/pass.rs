@@ -43,6 +43,9 @@ struct Kept {
     /// The cluster's `--raft-heartbeat-ms` at the join.
     #[serde(default)]
     heartbeat_ms: Option<u64>,
+    /// Whether the CAs have changed since the certificate was signed. A new one shows the servers that they have.
+    #[serde(default)]
+    ca_changed: bool,
 }
 
 /// A witness's credentials and the servers it knows.
@@ -170,7 +173,7 @@ impl Pass {
             if pki::ders_of_pem(&bundle)? == self.authorities()? {
                 break;
             }
-            self.kept.ca = bundle;
+            (self.kept.ca, self.kept.ca_changed) = (bundle, true);
             return self.keep().map(|()| true);
         }
         Ok(false)
@@ -234,8 +237,9 @@ impl Pass {
     pub(super) async fn renew(&mut self) -> anyhow::Result<bool> {
         let own = pki::der_of_pem(&self.kept.certificate)?;
         let is_current = self.authorities()?.last().is_some_and(|ca| pki::is_signed_by(&own, ca));
-        let is_due =
-            !is_current || pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now());
+        let is_due = !is_current
+            || self.kept.ca_changed
+            || pki::renewal_due(&pki::inspect(&self.kept.certificate)?, SystemTime::now());
         if !is_due && has_id(&self.kept.certificate) {
             return Ok(false);
         }
@@ -249,7 +253,7 @@ impl Pass {
             return Ok(false);
         }
         (self.kept.certificate, self.features_recorded) = (certificate, false);
-        self.kept.key = made.key;
+        (self.kept.key, self.kept.ca_changed) = (made.key, false);
         self.identity = Identity { certificate: self.kept.certificate.clone(), key: self.kept.key.clone() };
         self.keep()?;
         Ok(true)
@@ -257,9 +261,14 @@ impl Pass {
 
     /// Updates the list of servers, so that the witness finds the cluster when the server it joined is gone.
     pub(super) async fn learn(&self) -> anyhow::Result<()> {
-        let known = self.servers.load();
+        let (known, mut answered) = (self.servers.load(), false);
         for server in &known {
             let Ok(told) = told(&server.to_string(), &self.kept.ca).await else { continue };
+            // A removed server that still runs would hide the others, and their new CA.
+            if !self.is_ready(server).await? {
+                answered = true;
+                continue;
+            }
             // Servers that were known before are kept: they may be back when the present ones are gone.
             let mut now = merged(told.servers.into_iter().chain(known.clone()));
             now.truncate(KEPT);
@@ -268,7 +277,17 @@ impl Pass {
             }
             return Ok(());
         }
-        bail!("none of {} servers answers", known.len())
+        anyhow::ensure!(answered, "none of {} servers answers", known.len());
+        Ok(())
+    }
+
+    /// Whether a server answers, and does not say that it is unready.
+    async fn is_ready(&self, server: &ServerUrl) -> anyhow::Result<bool> {
+        let mut config = crate::joining::config(&server.to_string())?;
+        config.root_cert = Some(self.authorities()?);
+        let request = http::Request::get("/readyz").body(kube::client::Body::empty())?;
+        let answer = http1_client(config)?.send(request).await;
+        Ok(answer.is_ok_and(|answer| !answer.status().is_server_error()))
     }
 }
 
@@ -288,7 +307,18 @@ async fn buy(server: &ServerUrl, token: &JoinToken, name: &str, address: &str) -
     let certificate = certificate.context("the server sent no certificate: is it of an older version?")?;
     let (name, address) = (name.to_owned(), address.to_owned());
     let heartbeat_ms = settings.get(HEARTBEAT).and_then(|millis| millis.parse().ok());
-    Ok(Kept { name, address, cluster, id, ca, certificate, key: made.key, member: false, heartbeat_ms })
+    Ok(Kept {
+        name,
+        address,
+        cluster,
+        id,
+        ca,
+        certificate,
+        key: made.key,
+        member: false,
+        heartbeat_ms,
+        ca_changed: false,
+    })
 }
 
 #[cfg(test)]

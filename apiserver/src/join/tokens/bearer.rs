@@ -50,8 +50,15 @@ pub(crate) async fn joining_server(
     verify(api, &view, &token).map(|()| Some(UserInfo::new(SERVER_JOINER, [AUTHENTICATED])))
 }
 
+/// Checks that the join token of a request, if it has one, is still valid. An answer with the servers' keys needs that
+/// after they were read: the request may have been held open while they were replaced.
+pub(crate) fn verify_again(api: &Api, headers: &HeaderMap) -> Result<(), Failure> {
+    presented(headers).map_or(Ok(()), |token| verify(api, &api.replica.view(), &token))
+}
+
 fn verify(api: &Api, view: &View, token: &JoinToken) -> Result<(), Failure> {
     let (record, key) = (RECORD.read(view), api.shared.key().map_err(Status::internal)?);
+    key.check_current(&record)?;
     // Until all servers understand the record, each goes by its files.
     let mut permanent =
         api.shared.tokens().into_iter().map(|own| stored::permanent(&record, &key, &own).unwrap_or(own));

@@ -6,10 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use jiff::Timestamp;
+use litek8s_cluster::cluster_key::ClusterKey;
 use litek8s_cluster::features::{self, JOIN_TOKENS};
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::{Reason, Status};
+use litek8s_store::{Command, View};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -87,6 +89,7 @@ async fn create(api: &Api, Creation { ttl_seconds, description }: Creation) -> R
     let own = api.shared.tokens().into_iter().find(|own| own.user() != SERVER_TOKEN_USER);
     let own = own.ok_or_else(|| Status::internal("this server has no token for nodes"))?;
     let secret = RECORD.update(&api.replica, api.clock.now(), |record| {
+        key.check_current(record)?;
         let ids: Vec<String> = stored::created(record, now).map(|(id, _)| id.to_owned()).collect();
         if ids.len() >= MAX_TOKENS {
             return Err(Status::new(
@@ -130,6 +133,7 @@ async fn rotate(api: &Api, Rotation { server, agent }: Rotation) -> Result<Value
     let mut tokens = api.shared.tokens();
     tokens.retain(|own| if own.user() == SERVER_TOKEN_USER { server } else { agent });
     let rotated = RECORD.update(&api.replica, api.clock.now(), |record| {
+        key.check_current(record)?;
         tokens.iter().try_for_each(|own| {
             // The record may not have had this one yet.
             stored::retire(record, &key, own);
@@ -140,4 +144,17 @@ async fn rotate(api: &Api, Rotation { server, agent }: Rotation) -> Result<Value
     tracing::info!(server, agent, "rotated the join tokens");
     super::write_files(api)?;
     Ok(json!({"status": "rotated"}))
+}
+
+/// Rotates both permanent tokens, and deletes the created ones.
+pub(crate) async fn replace_all(api: &Api) -> Result<(), Failure> {
+    rotate(api, Rotation { server: true, agent: true }).await?;
+    RECORD.reconcile(&api.replica, api.clock.now(), stored::delete_created).await
+}
+
+/// The command that does the same, and changes from the cluster key of `old_pem` to `new`.
+pub(crate) fn reseal(api: &Api, view: &View, old_pem: &str, new: &ClusterKey) -> std::io::Result<Command> {
+    let mut record = RECORD.read(view);
+    stored::reseal(&mut record, old_pem, new, &api.shared.tokens())?;
+    Ok(RECORD.write(view, api.clock.now(), &record))
 }

@@ -5,10 +5,12 @@
 //! |---|---|
 //! | `server`, `node` | the secret of the permanent token, sealed |
 //! | `retired` | digests of the permanent tokens that were replaced, oldest first |
+//! | `earlier-keys` | the sources of the replaced cluster keys, sealed; older digests were made with them |
+//! | `replaced-keys` | the ids of these keys |
 //! | `token.ID` | a created token: its description, its end, and a MAC of id, secret and end |
 
 use jiff::Timestamp;
-use litek8s_cluster::cluster_key::ClusterKey;
+use litek8s_cluster::cluster_key::{ClusterKey, REPLACED_KEYS};
 use litek8s_cluster::record::{Data, Record};
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::hex;
@@ -17,6 +19,7 @@ use subtle::ConstantTimeEq;
 
 pub(super) const RECORD: Record = Record("litek8s-tokens");
 const RETIRED: &str = "retired";
+const EARLIER_KEYS: &str = "earlier-keys";
 const CREATED: &str = "token.";
 /// How many replaced tokens are remembered.
 const MAX_RETIRED: usize = 1000;
@@ -59,7 +62,40 @@ fn digest(key: &ClusterKey, token: &JoinToken) -> String {
 
 /// Whether `token` was replaced. A server that has it in its file was away at the time.
 pub(super) fn is_retired(record: &Data, key: &ClusterKey, token: &JoinToken) -> bool {
-    record.get(RETIRED).is_some_and(|retired| retired.contains(&digest(key, token)))
+    let lists =
+        |key: &ClusterKey| record.get(RETIRED).is_some_and(|retired| retired.contains(&digest(key, token)));
+    lists(key) || earlier_keys(record, key).iter().any(|pem| lists(&ClusterKey::of(pem)))
+}
+
+fn earlier_keys(record: &Data, key: &ClusterKey) -> Vec<String> {
+    let json = record.get(EARLIER_KEYS).and_then(|sealed| key.open(EARLIER_KEYS, sealed));
+    json.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+}
+
+/// Changes from the cluster key of `old_pem` to `new`, with new permanent tokens in place of `tokens` and no others.
+pub(super) fn reseal(
+    record: &mut Data,
+    old_pem: &str,
+    new: &ClusterKey,
+    tokens: &[JoinToken],
+) -> std::io::Result<()> {
+    let old = ClusterKey::of(old_pem);
+    for own in tokens {
+        let present = permanent(record, &old, own);
+        retire(record, &old, present.as_ref().unwrap_or(own));
+        replace(record, new, &JoinToken::generate(own.ca_hash(), own.user())?)?;
+    }
+    delete_created(record);
+    let mut earlier = earlier_keys(record, &old);
+    earlier.push(old_pem.to_owned());
+    let ids: Vec<String> = earlier.iter().map(|pem| ClusterKey::of(pem).id()).collect();
+    record.insert(REPLACED_KEYS.to_owned(), ids.join(" "));
+    record.insert(EARLIER_KEYS.to_owned(), new.seal(EARLIER_KEYS, &serde_json::to_vec(&earlier)?)?);
+    Ok(())
+}
+
+pub(super) fn delete_created(record: &mut Data) {
+    record.retain(|key, _| !key.starts_with(CREATED));
 }
 
 /// Makes `token` the permanent one for its user.
@@ -137,6 +173,24 @@ mod tests {
         assert!(record.contains_key("token.abcdef"));
         create(&mut record, &key, "second.secret", created(), "2027-01-01T00:00:00Z".parse().unwrap());
         assert!(record.keys().eq(["node", "retired", "server", "token.first", "token.second"]));
+    }
+
+    #[test]
+    fn old_keys_open_no_new_token_and_old_tokens_stay_retired() {
+        let (first, mut record) = released_record(RECORD);
+        let token =
+            |secret: &str| format!("K10{}::node:{secret}", "ab".repeat(32)).parse::<JoinToken>().unwrap();
+        let (second, third, own) =
+            (ClusterKey::of("second"), ClusterKey::of("third"), [token("placeholder-node")]);
+        reseal(&mut record, "placeholder", &second, &own).unwrap();
+        let between = permanent(&record, &second, &own[0]).unwrap();
+        reseal(&mut record, "second", &third, &own).unwrap();
+        for old in [first, second] {
+            assert!(old.check_current(&record).is_err() && permanent(&record, &old, &own[0]).is_none());
+        }
+        assert!(third.check_current(&record).is_ok() && !record.contains_key("token.abcdef"));
+        assert!([&token("replaced"), &own[0], &between].iter().all(|old| is_retired(&record, &third, old)));
+        assert!(!is_retired(&record, &third, &permanent(&record, &third, &own[0]).unwrap()));
     }
 
     #[test]

@@ -19,8 +19,13 @@ pub(crate) async fn keep(api: &Api, offer: &mut bool) -> Result<(), Failure> {
     // A server of an older version would go on with the tokens in its files.
     if features::lagging(&api.replica, JOIN_TOKENS).is_empty() {
         let record = RECORD.read(&api.replica.view());
+        // The new key follows within a second, or its task says why not.
+        if key.check_current(&record).is_err() {
+            return Ok(());
+        }
         if tokens.iter().any(|own| is_new(&record, own)) {
             let stored = RECORD.update(&api.replica, api.clock.now(), |record| {
+                key.check_current(record)?;
                 let new: Vec<&JoinToken> = tokens.iter().filter(|own| is_new(record, own)).collect();
                 let rotated = new.iter().any(|own| record.contains_key(own.user()));
                 new.iter()

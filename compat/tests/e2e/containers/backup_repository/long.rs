@@ -12,6 +12,31 @@ use super::{FOLDER, NODE, PASSWORD, TIMEOUT, Test};
 const SECOND: Member = Member::Node(2);
 
 #[tokio::test]
+async fn new_keys_are_not_stored_under_a_passphrase_that_a_lost_machine_knew() -> Result<()> {
+    let test = Test::vm_and_home("bklost").await?;
+    test.secret(json!({}))?;
+    test.configure(&json!({"repository": FOLDER, "node": "node-1"}))?;
+    test.await_success()?;
+    let mut command = std::process::Command::new(test.cluster.program());
+    command.args(["revoke-machine", "--all-keys", "--yes", "--grace=0", "--timeout=120"]);
+    let output = command.env("KUBECONFIG", test.cluster.lab.kubeconfig()).output()?;
+    ensure!(String::from_utf8_lossy(&output.stdout).contains("new SNAPSHOT_PASSPHRASE"), "{output:?}");
+    test.cluster.pod("app").await_output("echo", "\n")?;
+    test.request()?;
+    test.await_status("the refusal", |status| {
+        status["conditions"].to_string().contains("a lost machine knew")
+    })?;
+    test.check_newest()?;
+    test.check_server_snapshot(PASSWORD)?;
+    ensure!(test.snapshots("server")?.len() == 1);
+
+    test.secret(json!({"SNAPSHOT_PASSPHRASE": "known to no lost machine"}))?;
+    test.await_success()?;
+    test.check_server_snapshot("known to no lost machine")?;
+    test.passed()
+}
+
+#[tokio::test]
 async fn a_folder_is_full_locked_damaged_and_gone() -> Result<()> {
     let test = Test::vm_and_home("bkfault").await?;
     let backups = || Ok::<_, anyhow::Error>(test.snapshots("complete,claim=default/data")?.len());

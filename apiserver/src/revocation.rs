@@ -1,0 +1,20 @@
+//! `litek8s revoke-machine`: removes a lost machine, and replaces every credential of the cluster that it knew.
+//!
+//! ```text
+//! command ─► any server: plan ─► Revocation, sealed with the keys ─► leader: one stage after the other
+//! ```
+//! The command only watches. Every stage can be repeated, so a new leader continues where the last one stopped. Nothing
+//! here undoes what somebody has done with those credentials.
+
+mod command;
+mod exposure;
+mod plan;
+mod progress;
+mod serve;
+mod stages;
+mod text;
+
+pub use command::RevokeMachine;
+pub(crate) use progress::store_receipts;
+pub(crate) use serve::{PATH, serve};
+pub(crate) use stages::run;

@@ -1,0 +1,108 @@
+//! The command line of `litek8s revoke-machine`. It shows the plan, starts it with one write, and then only watches.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use futures::future::BoxFuture;
+use http::Method;
+use litek8s_cluster::command::Asking;
+use litek8s_daemon::duration::seconds;
+use litek8s_daemon::outln;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::plan::Request;
+use super::serve::{PATH, Report};
+use super::text;
+use crate::authority::Stage;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long failed requests are not reported. On a server, the command's own credentials are replaced within that time.
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
+
+/// Flags of `litek8s revoke-machine`.
+#[derive(Debug, Clone, Args)]
+pub struct RevokeMachine {
+    /// The lost servers, witnesses and nodes; without a name, the last revocation
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Carry the plan out and follow it; without this flag it is only shown
+    #[arg(long)]
+    yes: bool,
+    /// Replace the servers' keys also for a mere node, or without a name: for a lost backup, or a machine that was
+    /// removed earlier
+    #[arg(long)]
+    all_keys: bool,
+    /// How long pods' old tokens stay valid after all have new ones; 90 by default
+    #[arg(long, value_name = "SECONDS", value_parser = seconds::<u32>)]
+    grace: Option<u32>,
+    /// Do not wait for these nodes and their pods, separated by commas; nodes that are not Ready are never waited for
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    skip: Vec<String>,
+    /// How long to wait for the end; the operation continues after a timeout
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = seconds::<u32>)]
+    timeout: u32,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+impl RevokeMachine {
+    /// Carries the command out, and prints its progress.
+    pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let request = Request {
+                names: self.names.iter().cloned().collect(),
+                all_keys: self.all_keys,
+                grace_seconds: self.grace,
+                skipped: self.skip.iter().cloned().collect(),
+                dry_run: true,
+            };
+            let mut report = self.ask(&request).await?;
+            print(&text::plan(&report));
+            if self.yes && report.revocation.stage != Stage::Done {
+                report = self.follow(self.ask(&Request { dry_run: false, ..request }).await?).await?;
+            }
+            print(&text::outcome(&report));
+            Ok(())
+        })
+    }
+
+    async fn follow(&self, report: Report) -> anyhow::Result<Report> {
+        let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
+        let (mut answer, mut answered, mut shown) = (anyhow::Ok(report), Instant::now(), String::new());
+        loop {
+            let line = match answer {
+                Ok(report) if report.revocation.stage == Stage::Done => return Ok(report),
+                Ok(report) => {
+                    answered = Instant::now();
+                    text::progress(&report)
+                }
+                Err(_) if answered.elapsed() < QUIET_PERIOD => shown.clone(),
+                Err(error) => format!(
+                    "failed to read the progress: {error:#}. A copy of admin.kubeconfig or server-token has to be fetched again"
+                ),
+            };
+            if Instant::now() >= deadline {
+                bail!("{line}; the cluster goes on by itself: follow it with `litek8s revoke-machine --yes`");
+            }
+            if line != shown {
+                outln!("{line}");
+                shown = line;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            answer = self.ask(&Request { dry_run: true, ..Request::default() }).await;
+        }
+    }
+
+    async fn ask(&self, request: &Request) -> anyhow::Result<Report> {
+        let answer = self.asking.ask_with(Method::POST, PATH, Some(&json!(request))).await?;
+        serde_json::from_value(answer).context("the server's answer is no revocation")
+    }
+}
+
+fn print(lines: &[String]) {
+    for line in lines {
+        outln!("{line}");
+    }
+}

@@ -1,0 +1,114 @@
+//! The lines that `litek8s revoke-machine` prints.
+
+use super::serve::Report;
+use crate::authority::{Machine, Revocation, Stage};
+
+/// What is left to the owner after the servers' keys were replaced.
+const AFTER_ALL_KEYS: [&str; 6] = [
+    "Copy admin.kubeconfig from a server again. Give other users and upstream kubelets new certificates and the new CA.",
+    "Give each `litek8s lb` the new token or CA.",
+    "Replace ServiceAccount tokens that are used outside of pods.",
+    "Restart programs that read their token or the CA only at their start.",
+    "Change a --snapshot-passphrase-file that the machine had, and take a new snapshot: earlier ones have the old keys.",
+    "If somebody has used the credentials, what they created stays: check members, nodes, role bindings and workloads.",
+];
+
+/// The numbered steps.
+pub(super) fn plan(Report { revocation, .. }: &Report) -> Vec<String> {
+    let mut lines = vec!["Plan:".to_owned()];
+    for (number, stage) in (1..).zip(revocation.stages()) {
+        let done = if *stage < revocation.stage { " (done)" } else { "" };
+        lines.push(format!("  {number}. {}{done}", step(revocation, *stage)));
+    }
+    if !revocation.all_keys {
+        lines.push("A node has none of the servers' keys. If it held server-token or admin.kubeconfig, add --all-keys.".to_owned());
+    }
+    lines
+}
+
+fn step(revocation: &Revocation, stage: Stage) -> String {
+    match stage {
+        Stage::ReplaceTokens => {
+            "replace server-token and agent-token, and delete the created join tokens".to_owned()
+        }
+        Stage::Remove => {
+            let parts = revocation.machines.iter().flat_map(roles).chain(["all bootstrap tokens".to_owned()]);
+            format!("remove {}", parts.collect::<Vec<_>>().join(", "))
+        }
+        Stage::DistributeKeys => {
+            "give the remaining servers new keys for ServiceAccounts and the front proxy".to_owned()
+        }
+        Stage::SwitchKeys => {
+            "sign with a new CA and the new keys, and revoke every copy of admin.kubeconfig".to_owned()
+        }
+        Stage::AwaitRenewals => {
+            "renew the certificates of members and nodes, and the tokens of pods".to_owned()
+        }
+        Stage::RetireKeys => format!(
+            "after {} s, refuse all certificates and tokens of the old keys, those of users too",
+            revocation.grace_seconds
+        ),
+        Stage::AwaitRetirement => "confirm that members and nodes no longer trust the old CA".to_owned(),
+        Stage::AwaitEncryption => "encrypt the Secrets on each member's disk with a new key".to_owned(),
+        Stage::Done => "done".to_owned(),
+    }
+}
+
+fn roles(Machine { name, member, witness, node_uid }: &Machine) -> impl Iterator<Item = String> {
+    let member = member.as_ref().map(|_| format!("{} {name}", if *witness { "witness" } else { "server" }));
+    member.into_iter().chain(node_uid.as_ref().map(|_| format!("node {name} with its pods")))
+}
+
+/// The present step, and what it waits for.
+pub(super) fn progress(Report { revocation, waiting, .. }: &Report) -> String {
+    let number = revocation.stages().iter().filter(|stage| **stage <= revocation.stage).count();
+    let waiting = waiting.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+    format!("step {number} of {}{waiting}", revocation.stages().len())
+}
+
+/// What only the owner can change, and how far the cluster is.
+pub(super) fn outcome(report: &Report) -> Vec<String> {
+    let is_done = report.revocation.stage == Stage::Done;
+    let title = if is_done {
+        "Done. Only you can change the rest:"
+    } else {
+        "Afterwards, only you can change the rest:"
+    };
+    let mut lines = vec![String::new(), title.to_owned()];
+    lines.extend(tasks(report).iter().map(|task| format!("  - {task}")));
+    if !report.secrets.is_empty() {
+        lines.push("  - Change the passwords and keys in these Secrets, where they were issued:".to_owned());
+        lines.extend(report.secrets.iter().map(|secret| format!("      {secret}")));
+    }
+    if report.revocation.begun == 0 {
+        lines.extend([String::new(), "Nothing was changed. Add --yes to begin.".to_owned()]);
+    } else if !is_done {
+        lines.extend([
+            String::new(),
+            format!("The cluster is at {}. Add --yes to follow it.", progress(report)),
+        ]);
+    }
+    lines
+}
+
+fn tasks(Report { revocation, backup_secret, unconfirmed, .. }: &Report) -> Vec<String> {
+    let mut tasks = Vec::new();
+    if !unconfirmed.is_empty() {
+        tasks.push(format!(
+            "These nodes may still trust the old CA: {}. Give them the new agent-token, and start or restart their agents.",
+            unconfirmed.join(", ")
+        ));
+    }
+    tasks.extend(backup_secret.as_ref().map(|secret| match revocation.all_keys {
+        true => format!(
+            "Put a new SNAPSHOT_PASSPHRASE into {secret}: the server is not backed up until then. Start a new repository \
+             with new credentials."
+        ),
+        false => format!("A node that ran a backup had the password in {secret} in its memory. If that was read, add --all-keys."),
+    }));
+    if revocation.all_keys {
+        tasks.extend(AFTER_ALL_KEYS.map(str::to_owned));
+    }
+    tasks.push("Change what else was on the machine: credentials in its volumes, for registries, and of its earlier pods.".to_owned());
+    tasks
+}
