@@ -5,6 +5,7 @@
 
 mod relay;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -25,9 +26,29 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps `endpoints` up to date; never returns. They stay while the agent has no server, and are empty if it has not
-/// joined by `--join`.
-pub(crate) async fn run(client: Client, endpoints: watch::Sender<Vec<SocketAddr>>) {
-    client.each_session(|session| follow(&client, session, &endpoints)).await;
+/// joined by `--join`. `servers` gets the addresses of all servers that the agent knows.
+pub(crate) async fn run(
+    client: Client,
+    endpoints: watch::Sender<Vec<SocketAddr>>,
+    servers: watch::Sender<BTreeSet<IpAddr>>,
+) {
+    tokio::join!(
+        client.each_session(|session| follow(&client, session, &endpoints)),
+        client.each_session(|session| follow_servers(session, &servers)),
+    );
+}
+
+async fn follow_servers(session: Session, servers: &watch::Sender<BTreeSet<IpAddr>>) {
+    let mut addresses = session.server_addresses();
+    addresses.mark_changed();
+    while addresses.changed().await.is_ok() {
+        let known = addresses.borrow_and_update().clone();
+        // None is known while names cannot be resolved.
+        if !known.is_empty() {
+            servers.send_replace(known);
+        }
+    }
+    std::future::pending().await
 }
 
 async fn follow(client: &Client, session: Session, endpoints: &watch::Sender<Vec<SocketAddr>>) {

@@ -1,20 +1,23 @@
 //! What the proxy saves for a start without a server. It saves its inputs and not its rules, so that the rules go on
 //! following reachability and the machine's sockets.
 
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Resource;
+use kube::{Resource, ResourceExt};
 use litek8s_crds::client_address::ANNOTATION_PRESERVE;
-use litek8s_crds::source_ranges::{ANNOTATION_SOURCE_RANGES, source_ranges};
+use litek8s_crds::source_ranges::{ANNOTATION_CLUSTER_IP_SOURCES, ANNOTATION_SOURCE_RANGES, source_ranges};
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::inputs::PortOwners;
+use crate::owners::{GrantState, Grants};
 use crate::topology::Nodes;
 
 const FILE: &str = "services.json";
@@ -36,6 +39,13 @@ pub(crate) struct Saved {
     pub(crate) nodes: Nodes,
     pub(crate) ports: PortOwners,
     pub(crate) api_servers: Vec<SocketAddr>,
+    /// A file of 0.2.0 lacks this field and the following ones.
+    #[serde(default)]
+    pub(crate) vips: Option<Grants>,
+    #[serde(default)]
+    pub(crate) gateways: BTreeMap<String, IpNet>,
+    #[serde(default)]
+    pub(crate) servers: BTreeSet<IpAddr>,
 }
 
 pub(crate) fn file(state_dir: &Path) -> Checkpoint {
@@ -52,8 +62,17 @@ impl Saved {
         Ok(Some(saved))
     }
 
-    /// What keeps clients out. A change of it is saved at once, so that a power cut does not let them in again.
-    pub(crate) fn source_ranges(&self) -> Vec<(Option<String>, Vec<String>)> {
+    /// What keeps clients out, and Services off other machines' addresses. A change of it is saved at once, so that a
+    /// power cut does not undo it.
+    pub(crate) fn restrictions(&self) -> impl PartialEq + Send + use<> {
+        let sources =
+            self.services.iter().filter_map(|it| it.annotations().get(ANNOTATION_CLUSTER_IP_SOURCES));
+        let grants = self.vips.iter().flat_map(|all| all.iter());
+        let conflicts = grants.filter(|(_, grant)| grant.state == GrantState::Conflict).map(|(ip, _)| *ip);
+        (self.source_ranges(), Vec::from_iter(sources.cloned()), Vec::from_iter(conflicts))
+    }
+
+    fn source_ranges(&self) -> Vec<(Option<String>, Vec<String>)> {
         let restricted = self.services.iter().filter_map(|service| {
             let ranges = source_ranges(service)?.into_iter().map(str::to_owned).collect();
             Some((service.spec.as_ref()?.cluster_ip.clone(), ranges))
@@ -72,7 +91,12 @@ fn trimmed<K: Resource + Clone + Serialize, S: Serializer>(
         let metadata = object.meta_mut();
         metadata.owner_references = None;
         if let Some(annotations) = &mut metadata.annotations {
-            let read = [ANNOTATION_CUT_OFF_ENDPOINTS, ANNOTATION_PRESERVE, ANNOTATION_SOURCE_RANGES];
+            let read = [
+                ANNOTATION_CLUSTER_IP_SOURCES,
+                ANNOTATION_CUT_OFF_ENDPOINTS,
+                ANNOTATION_PRESERVE,
+                ANNOTATION_SOURCE_RANGES,
+            ];
             annotations.retain(|key, _| read.contains(&key.as_str()));
         }
         object

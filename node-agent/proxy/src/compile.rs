@@ -1,7 +1,8 @@
-//! Computes the frontends of one Service from it and its EndpointSlices. Pure; no other Service has a say.
+//! Computes the frontends of one Service from it and its EndpointSlices. Pure.
 
 mod endpoint;
 mod endpoints;
+mod external;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,16 +18,22 @@ use litek8s_crds::client_address;
 use litek8s_crds::source_ranges::source_ranges;
 use litek8s_nft::Family;
 
-use crate::frontend::{Action, Address, Affinity, Claim, Compiled, Frontend, HealthCheck, Kind, Pool};
+use crate::frontend::{
+    Action, Address, Affinity, Claim, Clients, Compiled, Frontend, HealthCheck, Kind, Pool,
+};
 use crate::inputs::{HostPorts, Protocol, ServiceKey, has_vips};
+use crate::owners::Owners;
 use crate::ranking::{Observations, Suspects};
 use crate::topology::Topology;
 use endpoints::Endpoints;
+use external::External;
 
 /// Marks a Service that another proxy implements (KEP-2447).
 const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 /// The default of `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: u64 = 10_800;
+/// How many refusals of one Service are reported.
+const MAX_REFUSALS: usize = 5;
 const LOCAL: Option<&str> = Some("Local");
 
 /// What holds for all Services on this node.
@@ -39,6 +46,16 @@ pub(crate) struct NodeFacts {
     pub(crate) api_servers: Vec<SocketAddr>,
     /// Those of the machine and of its routers. As cluster IPs they would cut the machine off.
     pub(crate) addresses_in_use: BTreeSet<IpAddr>,
+    /// Those of all servers that the agent knows.
+    pub(crate) servers: BTreeSet<IpAddr>,
+    pub(crate) owners: Owners,
+}
+
+impl NodeFacts {
+    /// Whether a Service's cluster IP would take the place of a machine that this node needs.
+    fn needs_address(&self, ip: IpAddr, service: &ServiceKey) -> bool {
+        self.addresses_in_use.contains(&ip) || (self.servers.contains(&ip) && *service != api_service())
+    }
 }
 
 /// The Service by which pods reach the API.
@@ -78,6 +95,7 @@ pub(crate) fn compile(
         return Compiled { foreign_ips: cluster_ips, ..compiled };
     }
     let key = Arc::new(ServiceKey::of(&service.metadata));
+    let (external, refusals) = external::admit(service, &key, node);
     let mut compiler = Compiler {
         service,
         spec,
@@ -85,7 +103,8 @@ pub(crate) fn compile(
         slices,
         suspects,
         node,
-        compiled: Compiled { needs_tunnel: needs_tunnel(service), ..compiled },
+        external,
+        compiled: Compiled { needs_tunnel: needs_tunnel(service), refusals, ..compiled },
         frontends: BTreeMap::new(),
         ready_here: BTreeSet::new(),
     };
@@ -98,10 +117,11 @@ pub(crate) fn compile(
             cluster_ips.iter().for_each(|&ip| compiler.port(port, Address { ip, protocol, port: number }));
         }
     }
+    compiler.compiled.refusals.truncate(MAX_REFUSALS);
     let health_check = compiler.health_check();
     let frontends = compiler.frontends.into_values().map(Arc::new).collect();
     let (skipped_ips, cluster_ips) =
-        cluster_ips.into_iter().partition(|ip| node.addresses_in_use.contains(ip));
+        cluster_ips.into_iter().partition(|ip| node.needs_address(*ip, &compiler.key));
     Compiled { frontends, cluster_ips, skipped_ips, health_check, ..compiler.compiled }
 }
 
@@ -131,6 +151,7 @@ struct Compiler<'a> {
     /// Those of the previous compilation that have not passed a probe since.
     suspects: &'a Suspects,
     node: &'a NodeFacts,
+    external: Vec<External>,
     compiled: Compiled,
     frontends: BTreeMap<Address, Frontend>,
     ready_here: BTreeSet<IpAddr>,
@@ -144,6 +165,7 @@ impl<'a> Compiler<'a> {
         self.compiled.host_pods.extend(endpoints.host_pods().map(|address| (internal.protocol, address)));
         self.compiled.detached_pods.extend(endpoints.detached_pods());
         self.ready_here.extend(endpoints.ready_here());
+        let addresses = self.addresses(port, internal);
         let balance = |endpoints: Vec<_>, local| {
             let pool = Pool { affinity: self.affinity(internal, local), endpoints };
             (!pool.endpoints.is_empty()).then(|| Action::Balance(Arc::new(pool)))
@@ -156,7 +178,7 @@ impl<'a> Compiler<'a> {
         let at_vips = self.vip_translation(&endpoints, internal);
         let sources = self.sources(internal.family());
 
-        for (kind, address) in self.addresses(port, internal) {
+        for (kind, address, external) in addresses {
             let (action, outside) = if kind == Kind::ClusterIp {
                 let is_local = self.spec.internal_traffic_policy.as_deref() == LOCAL;
                 (Some(if is_local { &local } else { &cluster }), None)
@@ -175,10 +197,12 @@ impl<'a> Compiler<'a> {
                 .flatten()
                 .copied()
                 .filter(|ip| address.is_of_node() && Family::of(*ip) == address.family());
-            let is_pending = kind == Kind::LoadBalancer && self.is_pending(port);
+            let is_pending = external.is_some_and(|one| !one.is_granted)
+                || (kind == Kind::LoadBalancer && self.is_pending(port));
             self.frontends.entry(address).or_insert_with(|| Frontend {
                 address,
                 claim: Claim { kind, is_pending, created, service: self.key.clone() },
+                clients: external.map_or(Clients::All, |one| one.clients),
                 except: except.collect(),
                 sources: sources.clone().filter(|_| kind == Kind::LoadBalancer),
                 action: action.cloned(),
@@ -222,33 +246,30 @@ impl<'a> Compiler<'a> {
     }
 
     /// The addresses of a port in the family of `internal`, in the order of [`Kind`].
-    fn addresses(&self, port: &ServicePort, internal: Address) -> Vec<(Kind, Address)> {
+    fn addresses(&mut self, port: &ServicePort, internal: Address) -> Vec<(Kind, Address, Option<External>)> {
         let (family, protocol) = (internal.family(), internal.protocol);
         let HostPorts { load_balancers, refused_node_ports, .. } = &*self.node.host_ports;
-        let at = |kind, ips: Vec<IpAddr>| {
-            let ips = ips.into_iter().filter(move |ip| Family::of(*ip) == family);
-            ips.map(move |ip| (kind, Address { ip, ..internal }))
-        };
         let mut addresses = Vec::new();
-        if !self.node.addresses_in_use.contains(&internal.ip) {
-            addresses.push((Kind::ClusterIp, internal));
+        if !self.node.needs_address(internal.ip, &self.key) {
+            addresses.push((Kind::ClusterIp, internal, None));
         }
         let node_port = port.node_port.and_then(port_number);
         if let Some(number) = node_port.filter(|number| !refused_node_ports.contains(&(protocol, *number))) {
-            addresses.push((Kind::NodePort, Address::of_node(family, protocol, number)));
+            addresses.push((Kind::NodePort, Address::of_node(family, protocol, number), None));
         }
-        if self.spec.type_.as_deref() == Some("LoadBalancer") {
-            if load_balancers.get(&(protocol, internal.port)) == Some(&*self.key) {
-                addresses.push((Kind::LoadBalancer, Address::of_node(family, protocol, internal.port)));
+        if self.spec.type_.as_deref() == Some("LoadBalancer")
+            && load_balancers.get(&(protocol, internal.port)) == Some(&*self.key)
+        {
+            addresses.push((Kind::LoadBalancer, Address::of_node(family, protocol, internal.port), None));
+        }
+        for external in self.external.iter().filter(|one| Family::of(one.ip) == family) {
+            let address = Address { ip: external.ip, ..internal };
+            match external.has_port(address, &self.key, self.node) {
+                Ok(true) => addresses.push((external.kind, address, Some(*external))),
+                Ok(false) => {}
+                Err(refusal) => self.compiled.refusals.push(refusal),
             }
-            let status = self.service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-            let ingress = status.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
-            // Packets for an address in the mode `Proxy` have to reach whoever has it (KEP-1860).
-            let ingress = ingress.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
-            addresses
-                .extend(at(Kind::LoadBalancer, parse_ips(ingress.filter_map(|ingress| ingress.ip.as_ref()))));
         }
-        addresses.extend(at(Kind::ExternalIp, parse_ips(self.spec.external_ips.iter().flatten())));
         addresses
     }
 

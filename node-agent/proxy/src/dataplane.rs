@@ -7,12 +7,12 @@ use std::time::Instant;
 use litek8s_kernel::{KernelError, Netns, TableWriter};
 use litek8s_nft::{Datum, Nat, Statement, Table, Value};
 
-use crate::frontend::HealthCheck;
-use crate::index::Index;
+use crate::frontend::{HealthCheck, Refusal};
+use crate::index::{Index, Input};
 use crate::inputs::ServiceKey;
 use crate::metrics::ProxyMetrics;
 use crate::ranking::Target;
-use crate::ruleset::{Conflict, REVISION, Ruleset, TABLE};
+use crate::ruleset::{Conflict, REVISION, Ruleset, TABLE, exempt_servers};
 use crate::topology::Topology;
 
 /// Without it a segment outside the TCP window is not translated back, and the client's reset ends the connection
@@ -50,6 +50,8 @@ pub(crate) struct Outcome {
     pub(crate) conflicts: Vec<Conflict>,
     /// The cluster IPs that the machine or one of its routers has.
     pub(crate) skipped_ips: Vec<(ServiceKey, IpAddr)>,
+    /// Those that are new.
+    pub(crate) refusals: Vec<(ServiceKey, Refusal)>,
     pub(crate) written: Result<(), KernelError>,
 }
 
@@ -81,6 +83,22 @@ impl Dataplane {
         Ok(is_same || self.writer.read()?.is_none())
     }
 
+    /// Keeps the previous agent's table from standing between this node and its servers, while none answers.
+    pub(crate) fn exempt_servers(&mut self) -> Result<(), KernelError> {
+        if !self.index.missing().contains(&Input::Services) {
+            return Ok(());
+        }
+        let Some(inherited) = self.writer.read()? else { return Ok(()) };
+        let (node, mut table) = (self.index.node(), inherited.clone());
+        let local =
+            node.api_servers.iter().copied().filter(|server| node.addresses_in_use.contains(&server.ip()));
+        exempt_servers(&mut table, &Vec::from_iter(local));
+        if table != inherited {
+            self.writer.sync(&table)?;
+        }
+        Ok(())
+    }
+
     /// Whether the kernel has the rules of everything that the index was told.
     pub(crate) fn is_in_sync(&self) -> bool {
         self.state == State::InSync && !self.index.is_dirty()
@@ -98,14 +116,18 @@ impl Dataplane {
     pub(crate) fn reconcile(&mut self) -> Outcome {
         let start = Instant::now();
         let (mut health_checks, mut probes, mut conflicts) = (Vec::new(), Vec::new(), Vec::new());
-        let mut skipped_ips = Vec::new();
+        let (mut skipped_ips, mut refusals) = (Vec::new(), Vec::new());
         for (key, mut compiled) in self.index.take_dirty() {
             skipped_ips.extend(compiled.skipped_ips.iter().map(|ip| (key.clone(), *ip)));
+            let new =
+                compiled.refusals.iter().filter(|refusal| !self.ruleset.refusals(&key).contains(refusal));
+            refusals.extend(new.map(|refusal| (key.clone(), refusal.clone())));
             probes.push((key.clone(), std::mem::take(&mut compiled.probes)));
             health_checks.push((key.clone(), compiled.health_check));
             conflicts.extend(self.ruleset.set(key, compiled));
         }
         self.ruleset.set_kubelets(&self.index.node().topology.kubelets);
+        self.ruleset.cluster_ip_sources.clone_from(&self.index.cluster_ip_sources);
         let written = self.write();
         self.state = if written.is_ok() { State::InSync } else { State::Unknown };
         self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
@@ -116,12 +138,17 @@ impl Dataplane {
         self.metrics.frontends.set(frontends.try_into().unwrap_or(i64::MAX));
         if written.is_ok() && !std::mem::replace(&mut self.has_synced, true) {
             tracing::info!(services, duration = ?start.elapsed(), "serving Services");
+            if self.index.cluster_ip_sources.is_none() {
+                tracing::info!(
+                    "cluster IPs answer every network that routes them to this node; see `litek8s doctor`"
+                );
+            }
             // The file exists once a rule has loaded conntrack.
             if let Err(error) = self.netns.write_sysctl(BE_LIBERAL, "1") {
                 tracing::warn!(%error, "failed to set nf_conntrack_tcp_be_liberal, continuing");
             }
         }
-        Outcome { health_checks, probes, conflicts, skipped_ips, written }
+        Outcome { health_checks, probes, conflicts, skipped_ips, refusals, written }
     }
 
     fn write(&mut self) -> Result<(), KernelError> {

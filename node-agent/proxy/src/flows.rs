@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use litek8s_kernel::{Connection, Review};
 
-use crate::frontend::{Address, Frontend};
+use crate::frontend::{Address, Clients, Frontend};
 use crate::inputs::Protocol;
 
 /// The frontends at one moment.
@@ -60,6 +60,14 @@ impl FlowFilter {
                 .get(&address)
                 .filter(|frontend| frontend.action.is_some() && !frontend.except.contains(&ip))
             {
+                let (is_translated, is_remote) = (flow.server != flow.destination, !flow.to_node);
+                if is_remote && flow.from_node && frontend.clients != Clients::All {
+                    return changed && is_translated;
+                }
+                // It may be a pod's flow to the machine that has the address.
+                if is_remote && !is_translated && flow.answered && frontend.clients == Clients::Outside {
+                    return false;
+                }
                 return changed && !frontend.keeps_flows_to(flow.server);
             }
         }

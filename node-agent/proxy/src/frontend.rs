@@ -62,10 +62,56 @@ pub(crate) enum Kind {
 pub(crate) struct Claim {
     pub(crate) kind: Kind,
     /// Whether the Service's status lists its load balancer's ports, and not this one. Another Service at a shared
-    /// address may have it.
+    /// address may have it. An address that no controller has granted is pending too.
     pub(crate) is_pending: bool,
     pub(crate) created: Option<Timestamp>,
     pub(crate) service: Arc<ServiceKey>,
+}
+
+/// Whose connections a frontend gets on a node that does not have its address. One that has it translates all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Clients {
+    All,
+    /// Not the node's own: the address may be that of a server, a name server or a registry.
+    Forwarded,
+    /// Nor those of pods and peers: the address is known to lead to another machine.
+    Outside,
+}
+
+/// Why a Service does not get an address or a port on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    Service(IpAddr, ServiceKey),
+    PodNetwork(IpAddr),
+    Server(IpAddr),
+    MachinePort(Address),
+    NodePort(Address, ServiceKey),
+    /// Only so many addresses are served.
+    TooMany(usize),
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Service(ip, holder) => {
+                write!(f, "{ip} belongs to the Service {holder}; use another address")
+            }
+            Self::PodNetwork(ip) => write!(f, "{ip} is in a node's pod network; use another address"),
+            Self::Server(ip) => write!(f, "{ip} is the address of a server; use another address"),
+            Self::MachinePort(address) => {
+                write!(
+                    f,
+                    "{address} is used by a program of the machine or by a hostPort; use another port, or a VIP"
+                )
+            }
+            Self::NodePort(address, holder) => {
+                write!(f, "{address} leads to the Service {holder}; use another address or port")
+            }
+            Self::TooMany(limit) => {
+                write!(f, "only {limit} external IPs are served; list fewer addresses or ports")
+            }
+        }
+    }
 }
 
 /// One address and port of a Service.
@@ -73,6 +119,7 @@ pub(crate) struct Claim {
 pub(crate) struct Frontend {
     pub(crate) address: Address,
     pub(crate) claim: Claim,
+    pub(crate) clients: Clients,
     /// For a port of the node, the addresses at which a program of the machine has it.
     pub(crate) except: Box<[IpAddr]>,
     /// The only networks that may connect, if there is such a limit.
@@ -145,8 +192,10 @@ pub(crate) struct Compiled {
     pub(crate) frontends: Vec<Arc<Frontend>>,
     /// Their other ports are refused.
     pub(crate) cluster_ips: Vec<IpAddr>,
-    /// The cluster IPs that are not served, because the machine or one of its routers has them.
+    /// The cluster IPs that are not served, because the machine, one of its routers or a server has them.
     pub(crate) skipped_ips: Vec<IpAddr>,
+    /// Why other addresses are not served; only the first few.
+    pub(crate) refusals: Vec<Refusal>,
     /// The cluster IPs of a Service that another proxy implements. If this node has one, node ports keep off it.
     pub(crate) foreign_ips: Vec<IpAddr>,
     /// Whether it needs the tunnel for clients' addresses.

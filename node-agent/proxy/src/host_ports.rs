@@ -6,6 +6,7 @@
 //! that appears.
 
 mod decide;
+mod external;
 mod report;
 mod sockets;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::inputs::{HostPorts, PortOwners, has_vips};
 use decide::{Claim, Decision, MachinePorts};
+use external::ExternalPorts;
 
 /// How often the machine's sockets are read while a Service asks for a port. The kernel has no event for a new one.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -44,8 +46,14 @@ pub(crate) async fn run(
     applied: watch::Receiver<Option<Arc<HostPorts>>>,
 ) {
     let (decided_tx, decided) = watch::channel(None);
-    let allocator =
-        Allocator { client: client.clone(), load_balancers, machine: None, wanted, decided: decided_tx };
+    let allocator = Allocator {
+        client: client.clone(),
+        load_balancers,
+        machine: None,
+        external: MachinePorts::new([], Instant::now()),
+        wanted,
+        decided: decided_tx,
+    };
     tokio::join!(allocator.run(saved), report::run(&client, load_balancers, decided, applied));
 }
 
@@ -54,6 +62,8 @@ struct Allocator {
     load_balancers: bool,
     /// `None` before the first decision.
     machine: Option<MachinePorts>,
+    /// The same for the ports of `externalIPs`.
+    external: MachinePorts,
     wanted: watch::Sender<Option<Arc<HostPorts>>>,
     decided: watch::Sender<Option<Decision>>,
 }
@@ -66,7 +76,7 @@ impl Allocator {
             decide::has_host_ports(pod) || decide::has_host_network(pod)
         });
         let mut services = Selection::new(client.watch::<Service>(Selector::all()), |service| {
-            decide::asks_for_ports(service) || has_vips(service)
+            decide::asks_for_ports(service) || has_vips(service) || external::is_requested(service)
         });
         let (earlier, (), ()) = tokio::select! {
             listed = futures::future::join3(earlier_report(client), services.changed(), pods.changed()) => listed,
@@ -77,10 +87,11 @@ impl Allocator {
             let with_ports: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
             let has_host_pods = with_ports.iter().copied().any(decide::has_host_network);
             let vip_ports = decide::vip_ports(services.objects.values().filter(|_| has_host_pods));
-            self.update(&claims, &vip_ports, earlier.as_ref(), |machine| {
+            let external = ExternalPorts::new(services.objects.values(), &with_ports);
+            self.update(&claims, &vip_ports, &external, earlier.as_ref(), |machine| {
                 decide::decide(&claims, &with_ports, machine)
             });
-            let poll = !claims.is_empty() || !vip_ports.is_empty();
+            let poll = !claims.is_empty() || !vip_ports.is_empty() || !external.all.is_empty();
             tokio::select! {
                 () = services.changed() => {}
                 () = pods.changed() => {}
@@ -91,14 +102,17 @@ impl Allocator {
 
     /// Saved Services too yield to a program of the machine that starts after the agent.
     async fn run_from(&mut self, saved: oneshot::Receiver<SavedClaims>) -> Infallible {
-        if let Ok(SavedClaims { services, owners: PortOwners { reports, pods } }) = saved.await {
+        if let Ok(SavedClaims { services, owners: PortOwners { reports, pods, external_pods } }) = saved.await
+        {
             let claims = decide::claims(services.iter().map(AsRef::as_ref), self.load_balancers);
             let vip_ports = decide::vip_ports(services.iter());
+            let external =
+                ExternalPorts { of_pods: external_pods, ..ExternalPorts::new(services.iter(), &[]) };
             loop {
-                self.update(&claims, &vip_ports, Some(&reports), |machine| {
+                self.update(&claims, &vip_ports, &external, Some(&reports), |machine| {
                     decide::assign(&claims, pods.clone(), machine)
                 });
-                if claims.is_empty() && vip_ports.is_empty() {
+                if claims.is_empty() && vip_ports.is_empty() && external.all.is_empty() {
                     break;
                 }
                 tokio::time::sleep(INTERVAL).await;
@@ -112,6 +126,7 @@ impl Allocator {
         &mut self,
         claims: &BTreeMap<Port, Claim<'_>>,
         vip_ports: &BTreeSet<Port>,
+        external: &ExternalPorts,
         earlier: Option<&PortReports>,
         decide: impl FnOnce(&MachinePorts) -> Decision,
     ) {
@@ -120,12 +135,16 @@ impl Allocator {
             Some(reports) => MachinePorts::resume(reports, claims, now),
             None => MachinePorts::new([], now),
         });
-        let sockets =
-            if claims.is_empty() && vip_ports.is_empty() { Ok(Vec::new()) } else { sockets::read() };
+        let sockets = if claims.is_empty() && vip_ports.is_empty() && external.all.is_empty() {
+            Ok(Vec::new())
+        } else {
+            sockets::read()
+        };
         match sockets {
             Ok(sockets) => {
                 machine.observe(claims, &sockets, now);
                 machine.observe_vips(vip_ports, &sockets, now);
+                self.external.observe_ports(&external.all, &sockets, now);
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to read the machine's sockets; Service ports stay as they are");
@@ -135,7 +154,8 @@ impl Allocator {
         let node = self.client.node().borrow().clone();
         let addresses = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
         machine.node_addresses = addresses.filter_map(|one| one.address.parse().ok()).collect();
-        let decision = decide(machine);
+        let mut decision = decide(machine);
+        external.add_to(Arc::make_mut(&mut decision.ports), claims, &self.external);
         if self.decided.borrow().as_ref() != Some(&decision) {
             log_changes(self.decided.borrow().as_ref(), &decision);
             self.wanted.send_replace(Some(decision.ports.clone()));

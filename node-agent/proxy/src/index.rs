@@ -1,19 +1,25 @@
 //! The objects as the watches have told them, and which Services have to be compiled again. Pure.
 
 mod observed;
+mod owned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::ResourceExt;
 use litek8s_client::Change;
+use litek8s_crds::VipPlacement;
+use litek8s_crds::extended::VipGateway;
+use litek8s_crds::source_ranges::{ANNOTATION_CLUSTER_IP_SOURCES, cluster_ip_sources};
 use litek8s_reachability::Reachability;
 
 use crate::compile::{NodeFacts, api_service, compile, needs_tunnel};
 use crate::frontend::Compiled;
-use crate::inputs::{HostPorts, OwnPods, ServiceKey};
+use crate::inputs::{HostPorts, OwnPods, ServiceKey, has_vips};
 use crate::ranking::{Suspects, Target};
 use crate::topology::Topology;
 
@@ -28,6 +34,11 @@ pub(crate) enum Event {
     Services(Change<Service>),
     Slices(Change<EndpointSlice>),
     Nodes(Change<Node>),
+    VipAddresses(Change<VipPlacement>),
+    VipGateways(Change<VipGateway>),
+    /// A server has had its time to list these two kinds, which a cluster need not have.
+    VipsTimeout,
+    ServerAddresses(BTreeSet<IpAddr>),
     HostPorts(Arc<HostPorts>),
     ApiServers(Vec<SocketAddr>),
     Reachability(Reachability),
@@ -49,6 +60,8 @@ pub(crate) enum Input {
     Services,
     EndpointSlices,
     Nodes,
+    VipAddresses,
+    VipGateways,
     HostPorts,
 }
 
@@ -63,6 +76,8 @@ pub(crate) struct Index {
     suspects: BTreeMap<ServiceKey, Suspects>,
     /// The Services that need the tunnel for clients' addresses.
     tunnelled: BTreeSet<ServiceKey>,
+    /// The other networks that reach cluster IPs; `None` for all. It outlasts a deletion of its Service.
+    pub(crate) cluster_ip_sources: Option<Arc<[IpNet]>>,
     missing: BTreeSet<Input>,
     /// The inputs for which the checkpoint stands in.
     restored: BTreeSet<Input>,
@@ -78,7 +93,16 @@ impl Index {
             owners: BTreeMap::new(),
             suspects: BTreeMap::new(),
             tunnelled: BTreeSet::new(),
-            missing: [Input::Services, Input::EndpointSlices, Input::Nodes, Input::HostPorts].into(),
+            cluster_ip_sources: None,
+            missing: [
+                Input::Services,
+                Input::EndpointSlices,
+                Input::Nodes,
+                Input::VipAddresses,
+                Input::VipGateways,
+                Input::HostPorts,
+            ]
+            .into(),
             restored: BTreeSet::new(),
             dirty: BTreeSet::new(),
         }
@@ -107,6 +131,8 @@ impl Index {
 
     /// Compiles the Services that events have touched since the last call. One that is gone amounts to nothing.
     pub(crate) fn take_dirty(&mut self) -> Vec<(ServiceKey, Compiled)> {
+        let asks = |key: &ServiceKey| self.services.get(key).is_some_and(|service| has_vips(service));
+        self.dirty.extend(self.node.owners.expire_grants(asks));
         let dirty = std::mem::take(&mut self.dirty);
         let compiled = dirty.into_iter().map(|key| {
             let mut slices: Vec<&EndpointSlice> =
@@ -131,6 +157,16 @@ impl Index {
             Event::Services(change) => self.apply_service(change),
             Event::Slices(change) => self.apply_slice(change),
             Event::Nodes(change) => self.apply_node(change),
+            Event::VipAddresses(change) => self.apply_vip_address(change),
+            Event::VipGateways(change) => self.apply_gateway(change),
+            Event::VipsTimeout => {
+                self.missing.retain(|input| !matches!(input, Input::VipAddresses | Input::VipGateways))
+            }
+            Event::ServerAddresses(addresses) => {
+                let changed = self.node.servers.symmetric_difference(&addresses);
+                self.dirty.extend(changed.flat_map(|ip| self.node.owners.services_at(*ip)));
+                self.node.servers = addresses;
+            }
             Event::HostPorts(ports) => self.apply_host_ports(ports),
             Event::ApiServers(servers) => {
                 self.node.api_servers = servers;
@@ -160,6 +196,7 @@ impl Index {
                 self.missing.remove(&Input::Services);
                 self.restored.remove(&Input::Services);
                 self.tunnelled.clear();
+                self.node.owners.clear_services();
                 self.dirty.extend(std::mem::take(&mut self.services).into_keys());
                 all.into_iter().for_each(|service| self.apply_service(Change::Applied(service)));
             }
@@ -170,12 +207,19 @@ impl Index {
                 } else {
                     self.tunnelled.remove(&key);
                 }
-                self.services.insert(key.clone(), service);
+                if key == api_service() {
+                    let sources = service.annotations().get(ANNOTATION_CLUSTER_IP_SOURCES);
+                    self.cluster_ip_sources =
+                        sources.map(|value| cluster_ip_sources(value).flatten().collect());
+                }
+                let old = self.services.insert(key.clone(), service.clone());
+                self.dirty.extend(self.node.owners.replace_service(&key, old.as_deref(), Some(&service)));
                 self.dirty.insert(key);
             }
             Change::Deleted(service) => {
                 let key = ServiceKey::of(&service.metadata);
-                self.services.remove(&key);
+                let old = self.services.remove(&key);
+                self.dirty.extend(self.node.owners.replace_service(&key, old.as_deref(), None));
                 self.tunnelled.remove(&key);
                 self.dirty.insert(key);
             }
@@ -249,6 +293,10 @@ impl Index {
             || before.vip_listeners != ports.vip_listeners
         {
             self.touch_all();
+        }
+        if before.external != ports.external {
+            let NodeFacts { addresses_in_use, owners, .. } = &self.node;
+            self.dirty.extend(addresses_in_use.iter().flat_map(|ip| owners.services_at(*ip)));
         }
         for (one, other) in [(&before, &ports), (&ports, &before)] {
             let moved =

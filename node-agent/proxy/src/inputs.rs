@@ -56,7 +56,7 @@ impl fmt::Display for Protocol {
 }
 
 /// The namespace and name of a Service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ServiceKey {
     pub(crate) namespace: String,
     pub(crate) name: String,
@@ -81,9 +81,18 @@ impl fmt::Display for ServiceKey {
 
 /// Whether the external addresses of a Service are VIPs.
 pub(crate) fn has_vips(service: &Service) -> bool {
-    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    lists_vips(service) || vips_are_ready(service).is_some()
+}
+
+/// Whether a Service asks for its `externalIPs` as VIPs.
+pub(crate) fn lists_vips(service: &Service) -> bool {
     service.labels().get(names::LABEL_INGRESS).is_some_and(|value| value == names::ENABLED)
-        || conditions.any(|condition| condition.type_ == names::CONDITION_VIPS_READY)
+}
+
+/// The VIP controller's condition, if the Service has it.
+pub(crate) fn vips_are_ready(service: &Service) -> Option<bool> {
+    let conditions = service.status.as_ref()?.conditions.as_ref()?;
+    Some(conditions.iter().find(|condition| condition.type_ == names::CONDITION_VIPS_READY)?.status == "True")
 }
 
 /// Which ports of this node Services have.
@@ -97,7 +106,20 @@ pub(crate) struct HostPorts {
     pub(crate) bound_addresses: BTreeMap<(Protocol, u16), Vec<IpAddr>>,
     /// The TCP sockets that listen at a single address, on a port of a Service with VIPs.
     pub(crate) vip_listeners: BTreeSet<SocketAddr>,
+    /// The ports of Services with `externalIPs`.
+    pub(crate) external: BTreeMap<(Protocol, u16), PortUsers>,
     pub(crate) owners: PortOwners,
+}
+
+/// Who has a port of the machine.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PortUsers {
+    /// Whether a program or a pod has it at all addresses.
+    pub(crate) everywhere: bool,
+    /// The single addresses at which a program has it.
+    pub(crate) bound: Vec<IpAddr>,
+    /// The Service that has it as a node port or a LoadBalancer port.
+    pub(crate) service: Option<ServiceKey>,
 }
 
 /// What an agent without a server needs to decide the ports again, besides the Services.
@@ -106,4 +128,7 @@ pub(crate) struct PortOwners {
     pub(crate) reports: PortReports,
     /// The claimed ports that pods have: `Open` if the pod is the Service's own.
     pub(crate) pods: BTreeMap<Port, PortState>,
+    /// The ports of Services with `externalIPs` that pods have.
+    #[serde(default, rename = "externalPods", skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) external_pods: BTreeSet<Port>,
 }

@@ -15,6 +15,7 @@ mod compile;
 mod flows;
 mod frontend;
 mod index;
+mod owners;
 mod ranking;
 mod ruleset;
 mod topology;

@@ -35,6 +35,7 @@ pub(crate) fn list_all(index: &mut Index) {
     index.apply(Event::Services(Change::Listed(Vec::new())));
     index.apply(Event::Slices(Change::Listed(Vec::new())));
     index.apply(Event::Nodes(Change::Listed(Vec::new())));
+    index.apply(Event::VipsTimeout);
     index.apply(Event::HostPorts(Arc::default()));
     index.apply(node("here", 1));
     index.apply(node("there", 2));

@@ -4,7 +4,9 @@
 //! Each address belongs to the frontend with the least claim. That frontend needs entries (elements, chains, sets),
 //! some of which others need too; so they are counted, and the kernel hears of those whose count leaves or reaches zero.
 
+mod clients;
 mod entry;
+mod inherited;
 mod layout;
 mod preserved;
 
@@ -15,10 +17,11 @@ use ipnet::IpNet;
 use litek8s_nft::{Change, Family, Table, diff};
 
 use crate::flows::{ChangedAddresses, FlowFilter};
-use crate::frontend::{Address, Compiled, Frontend};
+use crate::frontend::{Address, Compiled, Frontend, Refusal};
 use crate::inputs::{Protocol, ServiceKey};
 use crate::topology::Kubelets;
 use entry::Entry;
+pub(crate) use inherited::exempt_servers;
 pub use layout::DNAT_PRIORITIES;
 pub(crate) use layout::{REVISION, TABLE};
 
@@ -34,11 +37,14 @@ pub(crate) struct Conflict {
 pub(crate) struct Ruleset {
     services: BTreeMap<ServiceKey, Compiled>,
     kubelets: Kubelets,
+    /// The other networks that reach cluster IPs; `None` for all.
+    pub(crate) cluster_ip_sources: Option<Arc<[IpNet]>>,
     /// The frontends at each address, sorted by their claims.
     claims: BTreeMap<Address, Vec<Arc<Frontend>>>,
     /// The table as it was taken last: this node's pod networks, its revision, and how often each entry is needed.
     pod_networks: Vec<IpNet>,
     taken_revision: u32,
+    taken_sources: Option<Arc<[IpNet]>>,
     counts: BTreeMap<Entry, i32>,
     /// What has happened to the counts since.
     pending: BTreeMap<Entry, i32>,
@@ -65,6 +71,10 @@ impl Ruleset {
     /// rules, so the next agent can tell whether its checkpoint is as new as they are.
     pub(crate) fn revision(&self) -> u32 {
         self.revision
+    }
+
+    pub(crate) fn refusals(&self, key: &ServiceKey) -> &[Refusal] {
+        self.services.get(key).map_or(&[], |service| &service.refusals)
     }
 
     /// Replaces what a Service amounts to, and returns the conflicts that begin with that.
@@ -160,6 +170,7 @@ impl Ruleset {
     fn commit(&mut self, pod_networks: &[IpNet]) -> (Vec<Entry>, Vec<Entry>) {
         pod_networks.clone_into(&mut self.pod_networks);
         self.taken_revision = self.revision;
+        self.taken_sources.clone_from(&self.cluster_ip_sources);
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         for (entry, step) in std::mem::take(&mut self.pending).into_iter().filter(|(_, step)| *step != 0) {
             match self.counts.get_mut(&entry) {
@@ -181,6 +192,9 @@ impl Ruleset {
         let families =
             Family::ALL.into_iter().filter(|family| self.counts.contains_key(&Entry::Family(*family)));
         let mut table = layout::skeleton(families.clone(), &self.pod_networks, self.taken_revision);
+        if let Some(networks) = &self.taken_sources {
+            families.clone().for_each(|family| clients::restrict(&mut table, family, networks));
+        }
         if self.counts.contains_key(&Entry::Tunnel) {
             families.for_each(|family| preserved::add_to(&mut table, family));
         }

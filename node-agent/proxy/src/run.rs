@@ -128,7 +128,7 @@ impl Proxy {
             let (checkpoint, (to_save, saved)) = (self.checkpoint.clone(), watch::channel(Saved::default()));
             let save = async {
                 if let Some(checkpoint) = checkpoint {
-                    checkpoint.run(saved, Saved::source_ranges, &shutdown).await;
+                    checkpoint.run(saved, Saved::restrictions, &shutdown).await;
                 }
             };
             let (served, ()) =
@@ -176,10 +176,11 @@ async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()
     let ((wanted_tx, wanted), (applied, applied_rx)) = (watch::channel(None), watch::channel(None));
     let (api_servers_tx, api_servers) = watch::channel(Vec::new());
     let ((probed_tx, probed), (claims_tx, claims)) = (mpsc::unbounded_channel(), oneshot::channel());
-    let events = events::merge(&client, node, wanted, api_servers, probed);
+    let (servers_tx, servers) = watch::channel(BTreeSet::new());
+    let events = events::merge(&client, node, wanted, api_servers, servers, probed);
     let ports =
         host_ports::run(client.clone(), !options.disable_loadbalancer_ports, claims, wanted_tx, applied_rx);
-    let api = api_service::run(client.clone(), api_servers_tx);
+    let api = api_service::run(client.clone(), api_servers_tx, servers_tx);
 
     let (topology, metrics) = (Topology::new(client.node_name(), mesh), ProxyMetrics::new(&metrics));
     let dataplane = Dataplane::open(Netns::current()?, topology, mark, metrics.clone())?;

@@ -35,6 +35,9 @@ pub(crate) struct NodeInfo {
     pub(crate) pod_networks: Vec<IpNet>,
     /// Its first `InternalIP` of each family, which its pods with `hostNetwork` have too.
     addresses: Vec<IpAddr>,
+    /// The other IP addresses in its status.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    other_addresses: Vec<IpAddr>,
     zone: Option<String>,
     /// The kubelet's port, if the node has a standalone agent and is in the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,6 +63,7 @@ impl NodeInfo {
     fn of(node: &Node) -> Self {
         let networks = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
         let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+        let all = addresses.clone().filter_map(|one| one.address.parse().ok());
         let internal = addresses.filter(|one| one.type_ == "InternalIP");
         let mut addresses: Vec<IpAddr> = internal.filter_map(|one| one.address.parse().ok()).collect();
         addresses.sort_by_key(IpAddr::is_ipv6);
@@ -69,6 +73,7 @@ impl NodeInfo {
                 .filter_map(|text| text.parse().ok())
                 .map(|net| IpNet::trunc(&net))
                 .collect(),
+            other_addresses: all.filter(|ip| !addresses.contains(ip)).collect(),
             addresses,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
             kubelet_port: kubelet_port(node),
@@ -107,6 +112,7 @@ pub(crate) struct Topology {
     by_pod_network: BTreeMap<IpNet, String>,
     /// `None` for an address that nodes in several sites have.
     by_address: BTreeMap<IpAddr, Option<String>>,
+    other_addresses: BTreeSet<IpAddr>,
     pub(crate) kubelets: Kubelets,
 }
 
@@ -126,6 +132,7 @@ impl Topology {
         let mut topology = Self::new(&self.node, self.mesh);
         for (name, node) in nodes.iter() {
             topology.by_pod_network.extend(node.pod_networks.iter().map(|network| (*network, name.clone())));
+            topology.other_addresses.extend(&node.other_addresses);
             for address in &node.addresses {
                 let entry = topology.by_address.entry(*address);
                 entry.and_modify(|owner| *owner = None).or_insert_with(|| Some(name.clone()));
@@ -226,6 +233,21 @@ impl Topology {
         node.is_some() && self.pod_network(address).is_none_or(|(network, _)| pod_side(network) == address)
     }
 
+    /// Whether any Node has this address in its status.
+    pub(crate) fn is_node_address(&self, address: IpAddr) -> bool {
+        self.by_address.contains_key(&address) || self.other_addresses.contains(&address)
+    }
+
+    /// Whether this node's has.
+    pub(crate) fn is_own_address(&self, address: IpAddr) -> bool {
+        let own = self.nodes.get(&self.node);
+        own.is_some_and(|node| node.addresses.contains(&address) || node.other_addresses.contains(&address))
+    }
+
+    pub(crate) fn is_in_pod_network(&self, address: IpAddr) -> bool {
+        self.pod_network(address).is_some()
+    }
+
     fn pod_network(&self, address: IpAddr) -> Option<(IpNet, &str)> {
         let (network, node) = self.by_pod_network.range(..=IpNet::from(address)).next_back()?;
         network.contains(&address).then_some((*network, node.as_str()))
@@ -247,6 +269,7 @@ mod tests {
             let node = NodeInfo {
                 pod_networks: vec![format!("10.42.{index}.0/24").parse().unwrap()],
                 addresses: vec![IpAddr::from([192, 0, 2, host])],
+                other_addresses: Vec::new(),
                 zone: None,
                 kubelet_port: Some(port),
                 tunnel: None,

@@ -1,5 +1,6 @@
 //! Real packets through the table. These tests need root.
 
+mod clients;
 mod network;
 
 use std::collections::BTreeSet;

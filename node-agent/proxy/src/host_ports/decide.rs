@@ -20,7 +20,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(10);
 /// The first claim to a port.
 #[derive(Debug)]
 pub(super) struct Claim<'a> {
-    service: &'a Service,
+    pub(super) service: &'a Service,
     port: &'a ServicePort,
     is_node_port: bool,
     /// Whether any Service wants it as a LoadBalancer port.
@@ -98,9 +98,11 @@ impl MachinePorts {
     }
 
     pub(super) fn observe(&mut self, claims: &BTreeMap<Port, Claim<'_>>, sockets: &[Socket], now: Instant) {
-        for &Socket { address, port, owner } in
-            sockets.iter().filter(|socket| claims.contains_key(&socket.port))
-        {
+        self.observe_ports(&claims.keys().copied().collect(), sockets, now);
+    }
+
+    pub(super) fn observe_ports(&mut self, ports: &BTreeSet<Port>, sockets: &[Socket], now: Instant) {
+        for &Socket { address, port, owner } in sockets.iter().filter(|socket| ports.contains(&socket.port)) {
             // A user has a port whole or not at all, because only that is known to the agent's next run.
             if owner == Owner::System && !address.is_unspecified() {
                 self.bound.insert((port, address), now);
@@ -110,7 +112,16 @@ impl MachinePorts {
         }
         self.bound.retain(|_, seen| now.duration_since(*seen) < GRACE);
         self.used.retain(|_, seen| now.duration_since(*seen) < GRACE);
-        self.served = claims.keys().copied().filter(|port| !self.used.contains_key(port)).collect();
+        self.served = ports.iter().copied().filter(|port| !self.used.contains_key(port)).collect();
+    }
+
+    /// Whether a program has the port at all addresses.
+    pub(super) fn is_used(&self, port: Port) -> bool {
+        self.used.contains_key(&port)
+    }
+
+    pub(super) fn bound_addresses(&self, port: Port) -> Vec<IpAddr> {
+        self.bound.keys().filter(|(used, _)| *used == port).map(|(_, address)| *address).collect()
     }
 
     pub(super) fn observe_vips(&mut self, ports: &BTreeSet<Port>, sockets: &[Socket], now: Instant) {
@@ -194,11 +205,10 @@ pub(super) fn assign(
     let (mut ports, mut reports, mut surplus) = (HostPorts::default(), PortReports::default(), 0);
     ports.vip_listeners.extend(machine.vip_listeners.keys());
     for (&port, claim) in claims {
-        let bound: Vec<IpAddr> =
-            machine.bound.keys().filter(|(used, _)| *used == port).map(|(_, address)| *address).collect();
+        let bound = machine.bound_addresses(port);
         let (state, translate) = match of_pods.get(&port) {
             Some(state) => (*state, false),
-            None if machine.used.contains_key(&port) => (PortState::UsedByMachine, false),
+            None if machine.is_used(port) => (PortState::UsedByMachine, false),
             None if bound.iter().any(|address| machine.node_addresses.contains(address)) => {
                 (PortState::UsedByMachine, true)
             }
@@ -223,7 +233,7 @@ pub(super) fn assign(
             ports.load_balancers.insert(key(port), ServiceKey { namespace, name });
         }
     }
-    ports.owners = PortOwners { reports, pods: of_pods };
+    ports.owners = PortOwners { reports, pods: of_pods, ..PortOwners::default() };
     Decision { ports: Arc::new(ports), surplus }
 }
 
@@ -250,7 +260,7 @@ impl Claim<'_> {
     }
 }
 
-fn key(port: Port) -> (Protocol, u16) {
+pub(super) fn key(port: Port) -> (Protocol, u16) {
     let protocol = match port.protocol {
         PortProtocol::Tcp => Protocol::Tcp,
         PortProtocol::Udp => Protocol::Udp,

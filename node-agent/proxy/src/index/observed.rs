@@ -1,7 +1,7 @@
 //! The inputs of the index that need no server: the node's own observations, and the checkpoint.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::discovery::v1::Endpoint;
 use litek8s_client::Change;
@@ -11,6 +11,7 @@ use super::{Index, Input};
 use crate::checkpoint::{Saved, VERSION};
 use crate::compile::api_service;
 use crate::inputs::ServiceKey;
+use crate::owners::grants_by_conditions;
 use crate::ranking::{Rank, Target};
 use crate::topology::Place;
 
@@ -35,6 +36,16 @@ impl Index {
 
     /// Takes from the checkpoint what no server has listed yet.
     pub(crate) fn restore(&mut self, saved: Saved) {
+        if self.missing.remove(&Input::VipAddresses) {
+            self.node.owners.grants = saved.vips.unwrap_or_else(|| grants_by_conditions(&saved.services));
+        }
+        if self.missing.remove(&Input::VipGateways) {
+            self.node.owners.gateways = saved.gateways;
+        }
+        if self.node.servers.is_empty() {
+            self.node.servers = saved.servers;
+            self.node.servers.extend(saved.api_servers.iter().map(SocketAddr::ip));
+        }
         let mut restored = self.missing.clone();
         restored.remove(&Input::HostPorts);
         if restored.contains(&Input::Services) {
@@ -65,6 +76,9 @@ impl Index {
             slices: self.slices.values().flatten().cloned().collect(),
             nodes: topology.nodes().clone(),
             ports: self.node.host_ports.owners.clone(),
+            vips: Some(self.node.owners.grants.clone()),
+            gateways: self.node.owners.gateways.clone(),
+            servers: self.node.servers.clone(),
             // The port of the relay is free for any program once this process has ended.
             api_servers: servers.filter(|server| topology.place(server.ip(), None) != Place::Here).collect(),
         }

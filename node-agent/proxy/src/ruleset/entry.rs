@@ -12,11 +12,11 @@ use litek8s_nft::{
 };
 
 use super::layout::{
-    CLUSTER_IPS, DETACHED_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS, KUBELETS, Lookup, MACHINE_SOCKETS,
-    MASQUERADED, REFUSE, Stage, name,
+    CLUSTER_IPS, DETACHED_PODS, DIRECT_FROM_NODE, DIRECT_FROM_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS,
+    KUBELETS, Lookup, MACHINE_SOCKETS, MASQUERADED, REFUSE, Stage, name,
 };
 use super::preserved;
-use crate::frontend::{Action, Address, Affinity, Compiled, Frontend, Pool};
+use crate::frontend::{Action, Address, Affinity, Clients, Compiled, Frontend, Pool};
 use crate::inputs::Protocol;
 use crate::topology::{Kubelets, Place};
 
@@ -32,6 +32,8 @@ pub(super) enum Entry {
     Tunnel,
     /// A frontend at which clients keep their addresses.
     Preserved(Address),
+    /// A frontend in the set with this stem, whose clients are left to the network.
+    Direct(&'static str, Address),
     ClusterIp(IpAddr),
     ForeignIp(IpAddr),
     /// An endpoint on this node, which may be its own client.
@@ -95,6 +97,9 @@ pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
     let (address, mut entries) = (frontend.address, Vec::new());
     entries.extend(frontend.except.iter().map(|&ip| Entry::MachineSocket(Address { ip, ..address })));
     entries.extend(frontend.preserves_clients.then_some(Entry::Preserved(address)));
+    entries.extend((frontend.clients != Clients::All).then_some(Entry::Direct(DIRECT_FROM_NODE, address)));
+    entries
+        .extend((frontend.clients == Clients::Outside).then_some(Entry::Direct(DIRECT_FROM_PODS, address)));
     if let Some(sources) = &frontend.sources {
         let chain: Arc<str> = name(&format!("sources/{}", frontend.claim.service), address.family()).into();
         entries.push(Entry::Sources(chain.clone(), sources.clone()));
@@ -172,6 +177,9 @@ impl Entry {
             Self::Family(_) | Self::Tunnel => {}
             Self::Preserved(address) => {
                 put(table, &preserved::set(*address), Lookup::key(*address), Value::None);
+            }
+            Self::Direct(stem, address) => {
+                put(table, &name(stem, address.family()), Lookup::key(*address), Value::None);
             }
             Self::ClusterIp(ip) => add_address(table, CLUSTER_IPS, *ip, 1),
             Self::ForeignIp(ip) => add_address(table, FOREIGN_IPS, *ip, 1),

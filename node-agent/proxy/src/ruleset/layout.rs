@@ -24,6 +24,8 @@ pub(crate) const REVISION: &str = "revision";
 pub(super) const REFUSE: &str = "refuse";
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 pub(super) const DETACHED_PODS: &str = "detached-pods";
+pub(super) const DIRECT_FROM_NODE: &str = "direct-from-node";
+pub(super) const DIRECT_FROM_PODS: &str = "direct-from-pods";
 pub(super) const FOREIGN_IPS: &str = "foreign-ips";
 pub(super) const HAIRPINS: &str = "hairpins";
 pub(super) const HOST_PODS: &str = "host-pods";
@@ -31,7 +33,7 @@ pub(super) const KUBELETS: &str = "kubelets";
 pub(super) const MACHINE_SOCKETS: &str = "machine-sockets";
 pub(super) const MASQUERADED: &str = "masqueraded-endpoints";
 /// The tunnel by which the clients of gateways arrive from other nodes.
-const GATEWAY_LINK: &str = "litek8s-gw";
+pub(super) const GATEWAY_LINK: &str = "litek8s-gw";
 
 /// The first translation of a connection counts. Host ports of pods and of Docker (-100) match every local address: they
 /// must not capture a Service's own address, but keep their port against a node port.
@@ -214,9 +216,23 @@ fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {
     // No Service takes the address of the cluster's DNS by naming it as an external IP.
     let is_foreign = Match::member([Selector::Destination(family)], name(FOREIGN_IPS, family));
     let skip = Rule::new([is_foreign], [Verdict::Return.into()]);
-    let arriving = [skip.clone()].into_iter().chain(arriving).chain([other_port.clone()]);
+    // These clients are left to the network, unless this node has the address.
+    let [from_node, from_pods] = [DIRECT_FROM_NODE, DIRECT_FROM_PODS].map(|stem| {
+        table
+            .sets
+            .insert(name(stem, family), Set::new([Field::Address(family), Field::Protocol, Field::Port]));
+        Match::member(any.selectors(), name(stem, family))
+    });
+    let is_local = || Match::from(Test::LocalDestination);
+    let inside = pods.map(Match::source).into_iter().chain([DEVICE, GATEWAY_LINK].map(Match::input));
+    let direct =
+        inside.map(|client| Rule::new([client, from_pods.clone(), !is_local()], [Verdict::Return.into()]));
+    let chain = name("to-service", family);
+    table.chains.insert(chain.clone(), Chain::regular(direct.chain(arriving)));
+    let arriving = [skip.clone(), Rule::always(Verdict::Jump(chain)), other_port.clone()];
+    let own = [skip, any.rule([!from_node.clone()]), any.rule([from_node, is_local()]), other_port];
     hook(table, "prerouting-services", Hook::Prerouting, ADDRESS_PRIORITY).extend(arriving);
-    hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).extend([skip, any.rule([]), other_port]);
+    hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).extend(own);
 }
 
 /// Other sites reach a pod with `hostNetwork` at the node's address in the mesh. Its program may listen only on the

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream, SelectAll};
+use k8s_openapi::api::core::v1::Service;
 use litek8s_client::{Change, Client, Object, Selector};
 use litek8s_reachability::Reachability;
 use tokio::sync::{mpsc, watch};
@@ -16,6 +17,8 @@ use crate::inputs::{HostPorts, OwnPods};
 
 /// How long the mesh may take to name its peers. After that, a node that it has not named counts as not probed.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after the Services a server may list VipAddresses and VipGateways.
+const VIPS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) type Events = SelectAll<BoxStream<'static, Event>>;
 
@@ -44,12 +47,24 @@ pub(super) fn merge(
     node: NodeWatches,
     host_ports: watch::Receiver<Option<Arc<HostPorts>>>,
     api_servers: watch::Receiver<Vec<SocketAddr>>,
+    servers: watch::Receiver<BTreeSet<IpAddr>>,
     mut probes: mpsc::UnboundedReceiver<Event>,
 ) -> Events {
+    let mut services = client.watch::<Service>(Selector::all());
+    let vips_timeout = async move {
+        services.next().await;
+        drop(services);
+        tokio::time::sleep(VIPS_TIMEOUT).await;
+        Event::VipsTimeout
+    };
     stream::select_all([
         changes(client).map(Event::Services).boxed(),
         changes(client).map(Event::Slices).boxed(),
         changes(client).map(Event::Nodes).boxed(),
+        changes(client).map(Event::VipAddresses).boxed(),
+        changes(client).map(Event::VipGateways).boxed(),
+        stream::once(vips_timeout).boxed(),
+        values(servers).map(Event::ServerAddresses).boxed(),
         values(host_ports).filter_map(std::future::ready).map(Event::HostPorts).boxed(),
         values(api_servers).map(Event::ApiServers).boxed(),
         values(node.reachability).map(Event::Reachability).boxed(),

@@ -26,7 +26,13 @@ impl SavedState {
         };
         let path = checkpoint.path().display().to_string();
         let loaded;
-        (loaded, dataplane) = spawn_blocking(move || (load(&checkpoint, &mut dataplane), dataplane)).await?;
+        (loaded, dataplane) = spawn_blocking(move || {
+            let loaded = load(&checkpoint, &mut dataplane);
+            if !matches!(loaded, Ok(Some(_))) && let Err(error) = dataplane.exempt_servers() {
+                tracing::warn!(%error, "failed to exempt the servers from the previous agent's rules, continuing");
+            }
+            (loaded, dataplane)
+        }).await?;
         match loaded {
             Ok(None) => {}
             Ok(Some(saved)) => {

@@ -92,7 +92,7 @@ impl Task {
         loop {
             let mut peers_changed = false;
             let mut apply = |event: Event, dataplane: &mut Dataplane| {
-                peers_changed |= matches!(event, Event::Reachability(_));
+                peers_changed |= matches!(event, Event::Reachability(_) | Event::ApiServers(_));
                 dataplane.index.apply(event);
             };
             tokio::select! {
@@ -186,12 +186,16 @@ impl Task {
                 format!("{address} leads to the Service {winner}; use another address or port"),
             );
         }
+        for (service, refusal) in outcome.refusals {
+            tracing::warn!(%service, reason = %refusal, "failed to serve external address, skipping it");
+            address_taken(&service, refusal.to_string());
+        }
         for (service, address) in outcome.skipped_ips {
-            tracing::warn!(%service, %address, "failed to serve cluster IP: this machine or its router has it, skipping it");
+            tracing::warn!(%service, %address, "failed to serve cluster IP: this machine, its router or a server has it, skipping it");
             let node = self.client.node_name();
             let message = format!(
-                "{address} is an address of {node} or of its router, and is not served there; renumber that network, \
-                 or use another cluster IP"
+                "{address} is an address of {node}, of its router or of a server, and is not served there; renumber that \
+                 network, or use another cluster IP"
             );
             address_taken(&service, message);
         }
