@@ -9,6 +9,7 @@ mod config;
 mod cron_job;
 mod daemon_set;
 mod deployment;
+mod endpoints;
 mod job;
 mod limit_range;
 mod namespace;

@@ -1,6 +1,7 @@
 //! What a kind can do beyond its schema, and what it is given for that. The built-in kinds are in
 //! [`strategy`](crate::strategy); custom resources have one strategy for all.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use crate::admission;
 use crate::api::Api;
 use crate::api::registry::Registry;
-use crate::authorization::Authorizer;
+use crate::authorization::{Attributes, Authorizer};
 use crate::request::{Annotations, UserInfo, Warnings};
 use crate::response::Failure;
 
@@ -45,6 +46,20 @@ impl WriteContext<'_> {
     /// Decides what the user may do.
     pub(crate) fn authorizer(&self) -> &Authorizer {
         &self.api.authorizer
+    }
+
+    /// Whether the user may write this resource in every namespace.
+    pub(crate) fn may_write_everywhere(&self) -> bool {
+        let (group, resource) = (&*self.resource.group, &*self.resource.plural);
+        ["create", "update", "patch"].into_iter().any(|verb| {
+            let wanted = Attributes { verb, group, resource, is_resource: true, ..Attributes::default() };
+            self.authorizer().authorize(self.user, &wanted, self.view).allowed()
+        })
+    }
+
+    /// Where the live servers serve the API.
+    pub(crate) fn server_addresses(&self) -> Vec<SocketAddr> {
+        self.api.servers.now(self.view, self.now).iter().map(|server| server.address).collect()
     }
 
     /// The resources that are served.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use litek8s_crds::source_ranges::ANNOTATION_CLUSTER_IP_SOURCES;
 use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
 
@@ -92,7 +93,7 @@ pub(super) fn api_service(api: &Api) -> Vec<Wanted> {
     let family = |address: IpAddr| if address.is_ipv4() { "IPv4" } else { "IPv6" };
     let port = json!({"name": "https", "port": serving.port(), "protocol": "TCP"});
     let metadata = |labels: Value| json!({"name": "kubernetes", "namespace": "default", "labels": labels});
-    let service = json!({
+    let mut service = json!({
         "metadata": metadata(json!({"component": "apiserver", "provider": "kubernetes"})),
         "spec": {
             "clusterIP": address,
@@ -106,6 +107,8 @@ pub(super) fn api_service(api: &Api) -> Vec<Wanted> {
         },
         "status": {"loadBalancer": {}},
     });
+    // An existing Service is kept, so the cluster IPs of an upgraded cluster stay open.
+    service["metadata"]["annotations"] = json!({ANNOTATION_CLUSTER_IP_SOURCES: ""});
     let addresses: Vec<Value> = ips.iter().map(|ip| json!({"ip": ip})).collect();
     let ready = |ip: &IpAddr| json!({"addresses": [ip], "conditions": {"ready": true}});
     let endpoints_of_slice: Vec<Value> = ips.iter().map(ready).collect();

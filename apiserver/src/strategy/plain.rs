@@ -13,6 +13,7 @@ use super::config::Config;
 use super::cron_job::CronJob;
 use super::daemon_set::DaemonSet;
 use super::deployment::Deployment;
+use super::endpoints::Endpoints;
 use super::job::Job;
 use super::limit_range::LimitRange;
 use super::namespace::Namespace;
@@ -52,6 +53,7 @@ impl Strategy for Plain {
 pub(crate) fn for_builtin(resource: &Resource) -> Arc<dyn Strategy> {
     match (&*resource.group, &*resource.plural) {
         ("", "componentstatuses") => Arc::new(ComponentStatus),
+        ("", "endpoints") | ("discovery.k8s.io", "endpointslices") => Arc::new(Endpoints),
         ("", "limitranges") => Arc::new(LimitRange),
         ("", "namespaces") => Arc::new(Namespace),
         ("", "persistentvolumeclaims") => Arc::new(Claim),

@@ -1,9 +1,12 @@
 //! Services: their cluster IPs and node ports, which claims make unique in the cluster, and which fields may change.
 
 mod allocate;
+mod cluster_ip_sources;
+mod conflicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::status::Status;
@@ -45,6 +48,15 @@ impl Strategy for Service {
         check_addresses(object, Some(old))?;
         allocate::addresses(cx, object)?;
         allocate::ports(cx, object)
+    }
+
+    fn validate(&self, cx: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+        let mut errors = conflicts::external_ips(cx, object, old.unwrap_or(&Value::Null));
+        errors.extend(cluster_ip_sources::validate(cx, object, old));
+        if errors.is_empty() {
+            conflicts::warn_of_ports(cx, object, old.unwrap_or(&Value::Null));
+        }
+        errors
     }
 
     fn claims(&self, object: &Value) -> Vec<Claim> {
