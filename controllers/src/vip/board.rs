@@ -179,8 +179,8 @@ impl<'a> Table<'a> {
 
     /// A refusal for people, with the nodes that it is about.
     pub(crate) fn describe(&self, seat: &Seat<'_>, refusal: &Refusal) -> String {
-        if seat.conflict == Some(Conflict::ApiVip) {
-            Conflict::ApiVip.to_string()
+        if let Some(conflict @ (Conflict::ApiVip | Conflict::Server)) = &seat.conflict {
+            conflict.to_string()
         } else if let Some(conflict) = &seat.conflict {
             format!("{refusal}, and {conflict}")
         } else if matches!(refusal, Refusal::NoReadyEndpoint(_) | Refusal::NoNodeForNetwork { .. })

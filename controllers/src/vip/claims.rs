@@ -56,6 +56,8 @@ pub(crate) struct Claims<'a> {
     node_addresses: BTreeMap<IpAddr, &'a str>,
     /// The API's VIPs, except those that a Service had first.
     api_vips: BTreeSet<IpAddr>,
+    /// The same for the servers' own addresses.
+    servers: BTreeSet<IpAddr>,
     gateways: BTreeMap<IpAddr, &'a str>,
     foreign: BTreeMap<IpAddr, String>,
 }
@@ -128,6 +130,7 @@ impl<'a> Claims<'a> {
             inherited,
             node_addresses,
             api_vips: &details.api_vips - &placed,
+            servers: &details.servers - &placed,
             gateways,
             foreign,
         }
@@ -155,6 +158,8 @@ impl<'a> Claims<'a> {
             if seen.insert(ip.to_string()) {
                 let (claim, conflict) = if self.api_vips.contains(&ip) {
                     (Err(Refusal::NodeAddress("of a server".to_owned())), Some(Conflict::ApiVip))
+                } else if self.servers.contains(&ip) && !self.node_addresses.contains_key(&ip) {
+                    (Err(Refusal::NodeAddress("of a server".to_owned())), Some(Conflict::Server))
                 } else {
                     (self.claim(service, ip), self.conflict(service, ip))
                 };

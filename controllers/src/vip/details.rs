@@ -33,6 +33,8 @@ pub(crate) struct Details {
     pub(crate) service_networks: Option<Vec<IpNet>>,
     /// The addresses of the servers' `--api-vip`.
     pub(crate) api_vips: BTreeSet<IpAddr>,
+    /// The addresses of the servers, which need not be nodes.
+    pub(crate) servers: BTreeSet<IpAddr>,
     /// The `poolName` of each VipNetwork that has one.
     pub(crate) pool_names: BTreeMap<String, String>,
     pub(crate) sharing: Sharing,
@@ -90,6 +92,7 @@ impl Details {
                 .filter_map(|network| Some((network.name_any(), network.spec.bgp.clone()?)))
                 .collect(),
             api_vips: BTreeSet::new(),
+            servers: servers(objects),
             pool_names: (objects.networks.iter())
                 .filter_map(|network| Some((network.name_any(), network.spec.pool_name.clone()?)))
                 .collect(),
@@ -129,6 +132,16 @@ impl Details {
         self.service_networks = listed.map(|all| all.into_iter().filter(is_missing).collect());
         self
     }
+}
+
+/// The endpoints of `default/kubernetes`.
+fn servers(objects: &Objects) -> BTreeSet<IpAddr> {
+    let slices = objects.slices.iter().filter(|slice| {
+        slice.metadata.namespace.as_deref() == Some("default")
+            && slice.metadata.name.as_deref() == Some("kubernetes")
+    });
+    let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
+    endpoints.filter_map(|endpoint| cidr::address(endpoint.addresses.first()?)).collect()
 }
 
 fn sharing(objects: &Objects) -> Sharing {

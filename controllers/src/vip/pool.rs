@@ -191,6 +191,7 @@ impl Taken {
         let mut all: BTreeSet<IpAddr> = listed.collect();
         all.extend(facts.addresses.iter().filter_map(|address| address.ip()));
         all.extend(&details.api_vips);
+        all.extend(&details.servers);
         all.extend(facts.nodes.iter().flat_map(|node| node.addresses.iter().copied()));
         for network in networks.enabled.values() {
             let ends = [network.cidr.network(), network.cidr.broadcast()];

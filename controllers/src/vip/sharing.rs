@@ -27,6 +27,8 @@ pub(crate) enum Conflict {
     Port(String),
     #[error("it is the servers' --api-vip: choose another address")]
     ApiVip,
+    #[error("it is the address of a server: choose another address")]
+    Server,
 }
 
 impl Conflict {
@@ -37,7 +39,7 @@ impl Conflict {
             Self::Namespace => "SharingNotAllowed",
             Self::TrafficPolicy => "TrafficPolicyConflict",
             Self::Port(_) => "PortInUse",
-            Self::ApiVip => "ApiAddress",
+            Self::ApiVip | Self::Server => "ApiAddress",
         }
     }
 }
