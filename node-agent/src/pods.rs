@@ -19,12 +19,14 @@ mod host_ports;
 mod networks;
 mod plugin;
 mod protocol;
+mod reserved_ports;
 mod reuse;
 mod runtime;
 mod service;
 
 pub(crate) use component::Cni;
 pub use plugin::{PLUGIN, plugin};
+pub(crate) use reserved_ports::ReservedPorts;
 pub(crate) use service::{KubeletNetwork, is_saved_by_earlier_release, saved_networks};
 
 /// The bridge of a node's pods.

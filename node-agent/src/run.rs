@@ -26,7 +26,7 @@ use crate::forwarding::Forwarding;
 use crate::gated_network::GatedNetwork;
 use crate::gateway_clients::GatewayClients;
 use crate::mesh::Mesh;
-use crate::pods::{Cni, KubeletNetwork};
+use crate::pods::{Cni, KubeletNetwork, ReservedPorts};
 use crate::probe_results::ProbeResults;
 use crate::reachability::FailureDetector;
 use crate::status::StatusServer;
@@ -50,7 +50,8 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     match context.mode {
         Mode::Standalone => {
             let own_pods = watch::Sender::new(None);
-            let network = KubeletNetwork::new(own_pods.clone(), client_gate.clone());
+            let reserved = ReservedPorts::new(context, mesh.is_some());
+            let network = KubeletNetwork::new(own_pods.clone(), client_gate.clone(), reserved);
             let egress = vips.egress_gate(context);
             let proxy = proxy::new(context, mesh.is_some(), own_pods.subscribe());
             let gated =

@@ -19,6 +19,7 @@ use crate::client_gateways::ClientGate;
 use crate::pods::book::Book;
 use crate::pods::host_ports::HostPort;
 use crate::pods::protocol::{Attachment, Failure, Key};
+use crate::pods::reserved_ports::ReservedPorts;
 
 /// How long a pod without a reserved address waits for the list of Pods. The kubelet tries again after that.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,12 +37,23 @@ pub(crate) struct KubeletNetwork {
     /// Cancelled once the book has been compared with the API. Until then an address that it has as free may be in use
     /// for all that other nodes know.
     pub(super) listed: CancellationToken,
+    reserved: ReservedPorts,
 }
 
 impl KubeletNetwork {
     /// The service will keep `own_pods` current.
-    pub(crate) fn new(own_pods: watch::Sender<OwnPods>, clients: ClientGate) -> Self {
-        Self { opened: watch::Sender::default(), own_pods, clients, listed: CancellationToken::new() }
+    pub(crate) fn new(
+        own_pods: watch::Sender<OwnPods>,
+        clients: ClientGate,
+        reserved: ReservedPorts,
+    ) -> Self {
+        Self {
+            opened: watch::Sender::default(),
+            own_pods,
+            clients,
+            listed: CancellationToken::new(),
+            reserved,
+        }
     }
 
     pub(super) fn open(&self, pods: Result<Arc<Mutex<Pods>>, String>) {
@@ -86,6 +98,7 @@ impl PodNetwork for KubeletNetwork {
     fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
             let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+            self.reserved.check(pod)?;
             self.wait_for_address(uid).await?;
             let key = Key::of_kubelet(uid);
             let attachment = Attachment { key, netns: Some(netns.to_string_lossy().into_owned()), pod: None };
