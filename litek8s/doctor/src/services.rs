@@ -1,5 +1,6 @@
 //! Services: ports that nodes cannot give them, and why one has no endpoint. Pure.
 
+mod addresses;
 mod reachability;
 
 use std::collections::BTreeSet;
@@ -67,6 +68,8 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
             |found: &Finding| found.reason == "NoEndpoints" && unreachable.contains_key(&key(service));
         report.findings.extend(port_conflicts(service).filter(|found| !is_explained(found)));
     }
+    report.findings.extend(addresses::taken(cluster));
+    report.findings.extend(addresses::open_cluster_ips(cluster));
     let Some(slices) = report.need(&cluster.slices, Area::Services, "the Services' endpoints") else {
         return;
     };
@@ -115,6 +118,9 @@ fn port_conflicts(service: &Service) -> impl Iterator<Item = Finding> {
     conditions.filter(move |found| kinds.contains(&found.type_.as_str()) && found.status == "False").map(
         move |found| {
             let cure = match found.reason.as_str() {
+                "PortConflict" if found.message.contains("used by Service") => {
+                    "give one of the two Services another port, or a VIP"
+                }
                 "PortConflict" => "free the port there or give the Service another; the other nodes serve it",
                 "NoNodes" => "see whether a node is ready and runs without --disable-loadbalancer-ports",
                 _ => "",

@@ -1,0 +1,82 @@
+//! External IPs that are another's, and cluster IPs that answer every network. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
+use litek8s_controllers::inspect::objects::{key, ports, title};
+use litek8s_crds::source_ranges::ANNOTATION_CLUSTER_IP_SOURCES;
+use litek8s_crds::{Port, names};
+
+use super::finding;
+use crate::{Finding, Severity, Snapshot};
+
+/// The reason of the agents' Events too.
+const ADDRESS_TAKEN: &str = "AddressTaken";
+
+fn external_ips(service: &Service) -> impl Iterator<Item = &String> {
+    service.spec.iter().flat_map(|spec| spec.external_ips.iter().flatten())
+}
+
+fn ingress(service: &Service) -> impl Iterator<Item = &String> {
+    let entries = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    entries.into_iter().flatten().filter_map(|entry| entry.ip.as_ref())
+}
+
+/// The VIP controller reports on those that ask it.
+fn is_unmanaged(service: &Service) -> bool {
+    service.labels().get(names::LABEL_INGRESS).is_none_or(|value| value != names::ENABLED)
+}
+
+/// The Services with an external IP that another Service has on the same port, or that a node has refused.
+pub(super) fn taken(cluster: &Snapshot) -> Vec<Finding> {
+    let mut by_address: BTreeMap<&String, Vec<&Service>> = BTreeMap::new();
+    for service in cluster.services.iter() {
+        external_ips(service)
+            .chain(ingress(service))
+            .for_each(|ip| by_address.entry(ip).or_default().push(service));
+    }
+    let shared = |service: &Service, ip: &String| {
+        by_address.get(ip)?.iter().filter(|other| key(**other) != key(service)).find_map(|&other| {
+            let mut own = ports(service).filter_map(Port::load_balancer);
+            let port = own.find(|port| ports(other).any(|it| Port::load_balancer(it) == Some(*port)))?;
+            Some(format!(
+                "{} lists port {port} of {ip} too, and only one of them gets it; use another address or port",
+                title(other)
+            ))
+        })
+    };
+    let refused = |service: &Service, ip: &String| {
+        let events = cluster.warnings.iter().filter(|event| {
+            event.reason.as_deref() == Some(ADDRESS_TAKEN)
+                && event.involved_object.uid == service.metadata.uid
+        });
+        // An Event outlasts the correction, so the address that it begins with must still be the Service's.
+        let host = if ip.contains(':') { format!("[{ip}]") } else { ip.clone() };
+        let sockets = ports(service).filter_map(Port::load_balancer).map(|port| format!("{host}:{port} "));
+        let prefixes: Vec<String> = sockets.chain([format!("{ip} ")]).collect();
+        let mut messages = events.filter_map(|event| event.message.as_ref());
+        let message = messages.find(|message| prefixes.iter().any(|prefix| message.starts_with(prefix)))?;
+        Some(format!("a node has reported: {message}"))
+    };
+    let found = cluster.services.iter().filter(|service| is_unmanaged(service)).filter_map(|service| {
+        let message =
+            external_ips(service).find_map(|ip| shared(service, ip).or_else(|| refused(service, ip)))?;
+        Some(finding(Severity::Warning, service, ADDRESS_TAKEN, message))
+    });
+    found.collect()
+}
+
+/// Tells the owner of a cluster from an earlier release what new ones have.
+pub(super) fn open_cluster_ips(cluster: &Snapshot) -> Option<Finding> {
+    let service = cluster.services.iter().find(|service| key(*service) == "default/kubernetes")?;
+    let mut infos = cluster.nodes.iter().filter_map(|node| node.status.as_ref()?.node_info.as_ref());
+    let has_our_proxy = infos.any(|info| crate::servers::is_litek8s(&info.kubelet_version));
+    (has_our_proxy && !service.annotations().contains_key(ANNOTATION_CLUSTER_IP_SOURCES)).then(|| {
+        let message = "cluster IPs answer any machine beside a node that routes them there";
+        finding(Severity::Warning, service, "ClusterIpsOpen", message).with_cure(format!(
+            "kubectl -n default annotate service kubernetes {ANNOTATION_CLUSTER_IP_SOURCES}= leaves them to nodes, pods \
+             and peers; add the networks that need them after the ="
+        ))
+    })
+}
