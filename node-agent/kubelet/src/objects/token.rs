@@ -169,7 +169,9 @@ impl Renewal {
         let empty = || FetchError { object: "token".to_owned(), cause: "the answer has none".to_owned() };
         // The server may grant less than was asked for.
         let granted = status.expiration_timestamp.map_or(self.lifetime, |end| end.0.as_second() - now);
-        let token = Token::new(status.token.ok_or_else(empty)?, now, granted.min(self.lifetime));
+        // Unlike the end, the lifetime in the answer does not depend on this node's clock.
+        let lifetime = answer.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(self.lifetime);
+        let token = Token::new(status.token.ok_or_else(empty)?, now, granted.min(lifetime));
         let token = Token { signing_ca, node_uid, ..token };
         (self.current, self.failed) = (Some(token.clone()), false);
         self.backoff.reset();
