@@ -5,14 +5,15 @@
 #   upstream.sh vm                    only compat/upstream/matrix_in_vm.py, with a release build (or LITEK8S_BIN); needs root
 #   upstream.sh node                  only compat/upstream/node.py, which needs root
 #   upstream.sh oidc                  only compat/upstream/oidc.py
+#   upstream.sh hardening             only compat/upstream/hardening.py
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONPATH="$PWD/compat" PYTHONDONTWRITEBYTECODE=1
 part=${1:-all}
-[[ $part =~ ^(all|api|chart|vm|node|oidc)$ ]] || die "usage: upstream.sh [api|chart|vm|node|oidc [ARGUMENT...]]"
+[[ $part =~ ^(all|api|chart|vm|node|oidc|hardening)$ ]] || die "usage: upstream.sh [api|chart|vm|node|oidc|hardening [ARGUMENT...]]"
 [ $# = 0 ] || shift
-[[ $part = api || $part = oidc ]] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
+[[ $part = api || $part = oidc || $part = hardening ]] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
 
 scripts/tools.sh upstream
 for program in upstream/bin/{etcd,kube-apiserver,kube-controller-manager,kube-scheduler} kubelet/bin/{kubelet,kube-proxy}; do
@@ -32,6 +33,8 @@ api=(python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin)
 chart=(python3 compat/upstream/chart.py "$LITEK8S_BIN")
 node=(python3 compat/upstream/node.py "$LITEK8S_BIN")
 oidc=(python3 compat/upstream/oidc.py "$LITEK8S_BIN" .tools/upstream/bin)
+hardening=(python3 compat/upstream/hardening.py "$LITEK8S_BIN" .tools/upstream/bin)
+[ "$part" != hardening ] || exec "${hardening[@]}"
 [ "$part" != oidc ] || exec "${oidc[@]}"
 [ "$part" != node ] || exec "${node[@]}" "$@"
 [ "$part" != api ] || exec "${api[@]}" "$@"
@@ -47,6 +50,7 @@ failed=()
 "${chart[@]}" 2>&1 | tee "$logs/chart" || failed+=(chart)
 "${node[@]}" 2>&1 | tee "$logs/node" || failed+=(node)
 "${oidc[@]}" 2>&1 | tee "$logs/oidc" || failed+=(oidc)
+"${hardening[@]}" 2>&1 | tee "$logs/hardening" || failed+=(hardening)
 wait "$comparison" || failed+=(api)
 cat "$logs/api"
 # The gate repeats the file that FAILURES names at its end.

@@ -9,9 +9,11 @@ mod attributes;
 mod authorizer;
 mod claim_resize;
 mod compiled;
+pub(crate) mod configuration;
 mod context;
 mod default_class;
 mod expressions;
+mod external_ips;
 mod limits;
 mod matching;
 mod mutation;
@@ -166,6 +168,11 @@ async fn check(attributes: &Attributes<'_>, object: Option<&Value>) -> Result<()
             claim_resize::check(attributes, object)
         })?;
         counted(attributes, "PodSecurity", VALIDATE, || pod_security::check(attributes, object))?;
+        if attributes.cx.configuration.deny_external_ips {
+            counted(attributes, configuration::DENY_EXTERNAL_IPS, VALIDATE, || {
+                external_ips::check(attributes, object)
+            })?;
+        }
         pod_resize::check(attributes, object)?;
         network_policy_size::check(attributes, object)?;
     }

@@ -28,7 +28,7 @@ use crate::egress::Dialer;
 use crate::egress::agents::Streams;
 use crate::metrics::ApiMetrics;
 use crate::node_stats::Summaries;
-use crate::options::ControllerOptions;
+use crate::options::{ControllerOptions, Hardening};
 use crate::response::Failure;
 use crate::service_account::Issuer;
 
@@ -94,6 +94,8 @@ pub struct Api {
     pub(crate) monitoring: OnceLock<Arc<dyn monitoring::Handler>>,
     /// The settings of the built-in controllers.
     pub(crate) controllers: ControllerOptions,
+    /// The restrictions that the operator has chosen.
+    pub(crate) hardening: Hardening,
     /// The discovery and OpenAPI documents of the registry and the aggregated servers together.
     pub(crate) discovery: discovery::Discovery,
     /// The connections to close when their certificates are withdrawn.

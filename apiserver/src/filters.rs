@@ -27,7 +27,7 @@ use crate::authentication::{self, Caller, InProcess, PeerCertificate};
 use crate::authorization::{Attributes, Authorizer, Decision};
 use crate::flow_control::{Flow, FlowControl};
 use crate::health::Health;
-use crate::join::Join;
+use crate::join::{self, Join};
 use crate::metrics::{RequestLabels, dry_run as requested_dry_run, sli};
 use crate::request::{Annotations, RequestBody, RequestContext, RequestInfo, UserInfo, Warnings};
 use crate::response::{self, Response, compression, failure};
@@ -195,19 +195,30 @@ impl Pass {
         let stack = self.stack.clone();
         let deadline = deadline::of(&self.info, stack.request_timeout)?;
         let account = request.extensions_mut().remove::<Arc<Account>>();
-        // Anybody may read the version, but as in kube-apiserver, credentials that come with the request count.
+        let anonymous_auth = stack.api.hardening.anonymous_auth;
+        // Even where anybody may read the version, credentials that come with the request count, as in kube-apiserver.
         let has_credentials = self.peer.is_some() || request.headers().contains_key(AUTHORIZATION);
-        if self.stack.is_public(&self.info) && !(has_credentials && crate::version::is_path(&self.info.path))
-        {
+        let needs_user = (has_credentials || !anonymous_auth) && crate::version::is_path(&self.info.path);
+        if self.stack.is_public(&self.info) && !needs_user {
             if let Some(account) = &account {
                 account.admit_public(&request.body().size_hint());
             }
-            self.record(&UserInfo::anonymous(), &mut request).await;
-            let cx = Anonymous { api: &stack.api, info: &self.info, peer: self.peer.as_ref() };
+            // Health checks skip flow control and RBAC in any case: they are answered under load and without a quorum.
+            let user = match !anonymous_auth && route::is_health_check(&self.info) {
+                true => self.authenticated(request.headers(), account.as_deref()).await?.0,
+                false => UserInfo::anonymous(),
+            };
+            self.record(&user, &mut request).await;
+            let cx = Anonymous {
+                api: &stack.api,
+                info: &self.info,
+                peer: self.peer.as_ref(),
+                account: account.as_deref(),
+            };
             return Ok(stack.public(cx, request).await);
         }
         authentication::settle_websocket(request.headers_mut());
-        let (user, bound_term) = self.authenticated(request.headers()).await?;
+        let (user, bound_term) = self.authenticated(request.headers(), account.as_deref()).await?;
         self.record(&user, &mut request).await;
         if let Some(account) = &account {
             account.admit(&user, &self.info, &request.body().size_hint())?;
@@ -287,15 +298,21 @@ impl Pass {
         }
     }
 
-    async fn authenticated(&self, headers: &HeaderMap) -> Result<(UserInfo, Option<u64>), Status> {
+    async fn authenticated(
+        &self,
+        headers: &HeaderMap,
+        account: Option<&Account>,
+    ) -> Result<(UserInfo, Option<u64>), Status> {
         let stack = &self.stack;
-        if let Some(user) = crate::join::tokens::joining_server(&stack.api, headers, &self.info.path).await? {
+        let report = |status: &Status| account.iter().for_each(|account| account.report_failure(status));
+        let joining = join::tokens::joining_server(&stack.api, headers, &self.info.path).await;
+        if let Some(user) = join::throttled(account, headers, joining).await.inspect_err(report)? {
             return Ok((user, None));
         }
         let now = || stack.api.clock.now().as_second();
         if let Some(peer) = &self.peer {
             stack.api.metrics.client_certificate(peer.remaining(now()));
-            stack.api.check_certificate(peer).await?;
+            stack.api.check_certificate(peer).await.inspect_err(report)?;
         }
         let mut caller = self.caller(headers, &stack.api.replica.view());
         // Another server may have created the ServiceAccount or pod a moment ago, so the newest state decides.
@@ -318,6 +335,7 @@ impl Pass {
             Caller::Anonymous => Err(Status::unauthorized("Unauthorized")),
             Caller::Refused(reason) | Caller::Unseen(reason) => {
                 tracing::debug!(reason, audit_id = self.audit_id, "credentials refused");
+                account.iter().for_each(|account| account.report_refusal(&reason));
                 Err(Status::unauthorized("Unauthorized"))
             }
         }

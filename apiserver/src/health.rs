@@ -68,6 +68,18 @@ impl Health {
         text(code, report.text)
     }
 
+    /// What a load balancer needs of `/readyz`, and no more: whether this server is ready, and whether it stops.
+    pub(crate) fn answer_ready(&self, api: &Api) -> Response {
+        let (code, body) = match self.readiness(api) {
+            Ok(()) => (StatusCode::OK, "ok"),
+            Err(_) if self.draining.load(Ordering::Relaxed) => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "[-]shutdown failed")
+            }
+            Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "not ready"),
+        };
+        text(code, body.to_owned())
+    }
+
     /// The result of every check in the format of `/metrics/slis`.
     pub(crate) fn indicators(&self, api: &Api) -> String {
         let lines = ["healthz", "livez", "readyz"].into_iter().flat_map(|endpoint| {

@@ -3,6 +3,7 @@
 
 mod bindings;
 pub(crate) mod kubelets;
+mod throttle;
 pub(crate) mod tokens;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 pub(crate) use bindings::prune_bindings;
 pub use litek8s_cluster::protocol::{CA_PATH, SERVER_TOKEN_USER};
+pub(crate) use throttle::throttled;
 pub use tokens::{Permanent, TokenCommand, open as open_token};
 
 use crate::api::Api;
@@ -24,6 +26,7 @@ use crate::audit::Source;
 use crate::authentication::{PeerCertificate, bearer};
 use crate::node_keys::{self, Applicant, key_id};
 use crate::request::{NODE_USER_PREFIX, NODES, Query};
+use crate::server::Account;
 use crate::strategy::service_cidr;
 
 /// The path at which nodes request their certificates.
@@ -74,8 +77,12 @@ pub(crate) async fn authorities(
 }
 
 /// Answers `GET /v1-litek8s/ranges` for the bearer of a join token: the networks of pods and of Services.
-pub(crate) async fn ranges(api: &Api, headers: &http::HeaderMap) -> Result<Value, Status> {
-    if !tokens::admits_node(api, headers).await? {
+pub(crate) async fn ranges(
+    api: &Api,
+    account: Option<&Account>,
+    headers: &http::HeaderMap,
+) -> Result<Value, Status> {
+    if !throttled(account, headers, tokens::admits_node(api, headers).await).await? {
         return Err(Status::unauthorized("Unauthorized: this needs a join token"));
     }
     let services = service_cidr::ranges(&api.service_cidrs, &api.replica.view());
@@ -86,6 +93,7 @@ pub(crate) async fn ranges(api: &Api, headers: &http::HeaderMap) -> Result<Value
 pub(crate) async fn node_certificate<B>(
     api: &Arc<Api>,
     peer: Option<&Arc<PeerCertificate>>,
+    account: Option<&Account>,
     request: http::Request<B>,
 ) -> Result<Value, Status>
 where
@@ -114,7 +122,7 @@ where
     };
     let key = requested_key(&request.csr)
         .ok_or_else(|| Status::bad_request("csr is no PKCS #10 request in PEM"))?;
-    let token = tokens::admits_node(api, &parts.headers).await;
+    let token = throttled(account, &parts.headers, tokens::admits_node(api, &parts.headers).await).await;
     let has_token = matches!(token, Ok(true));
     let is_for_servers = bearer(&parts.headers)
         .and_then(|text| text.parse::<JoinToken>().ok())

@@ -1,5 +1,6 @@
 //! The flags of `litek8s apiserver`.
 
+mod hardening;
 pub(crate) mod settings;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -13,6 +14,8 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::serve;
 use litek8s_workloads::failover::DEFAULT_TOLERATION_SECONDS;
 
+pub(crate) use hardening::Hardening;
+pub use hardening::HardeningOptions;
 pub use litek8s_cluster::api_vip::ApiVips;
 pub use litek8s_cluster::options::Heartbeat;
 pub use litek8s_oidc::OidcOptions;

@@ -107,7 +107,7 @@ async fn answer(call: &Call<'_>, body: &Bytes) -> Result<Value, Failure> {
         Question::Rules => access::rules(api, &view, &ctx.user, &object["spec"]),
         Question::Myself => Ok(json!({"userInfo": user_info(&ctx.user)})),
         Question::Token => token::review(api, &view, &object["spec"]).await,
-        Question::TokenRequest => token_request::issue(api, &view, &ctx.info, &mut object),
+        Question::TokenRequest => token_request::issue(api, &view, ctx, &mut object),
     }?;
     object["status"] = status;
     if !object["metadata"].is_object() {

@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use http::header::AUTHORIZATION;
 use http::{Method, StatusCode};
 use litek8s_machinery::status::Status;
 use serde_json::{Value, json};
@@ -115,13 +116,16 @@ async fn authorities(cx: Anonymous<'_>) -> Response {
     }
     match join::authorities(cx.api, cx.peer, &cx.info.query).await {
         Ok(pem) => text(StatusCode::OK, "application/x-pem-file", pem.into_bytes()),
-        Err(status) => failure(&status),
+        Err(status) => refusal(cx, &status),
     }
 }
 
 async fn ranges(cx: Anonymous<'_>, headers: http::HeaderMap) -> Response {
-    let ranges = join::ranges(cx.api, &headers).await;
-    ranges.map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer))
+    match join::ranges(cx.api, cx.account, &headers).await {
+        Ok(answer) => json_answer(StatusCode::OK, &answer),
+        Err(status) if headers.contains_key(AUTHORIZATION) => refusal(cx, &status),
+        Err(status) => failure(&status),
+    }
 }
 
 async fn node_certificate(cx: Anonymous<'_>, request: Request) -> Response {
@@ -131,8 +135,16 @@ async fn node_certificate(cx: Anonymous<'_>, request: Request) -> Response {
     if request.method() != Method::POST {
         return method_not_allowed();
     }
-    let signed = join::node_certificate(cx.api, cx.peer, request).await;
-    signed.map_or_else(|status| failure(&status), |answer| json_answer(StatusCode::OK, &answer))
+    let signed = join::node_certificate(cx.api, cx.peer, cx.account, request).await;
+    signed.map_or_else(|status| refusal(cx, &status), |answer| json_answer(StatusCode::OK, &answer))
+}
+
+/// The failure of a handler that checks credentials by itself.
+fn refusal(cx: Anonymous<'_>, status: &Status) -> Response {
+    if let Some(account) = cx.account {
+        account.report_failure(status);
+    }
+    failure(status)
 }
 
 /// Resources, discovery and OpenAPI. A browser gets a watch over WebSocket.

@@ -59,7 +59,7 @@ use crate::health::Health;
 use crate::join::{Join, SERVER_TOKEN_USER, open_token};
 use crate::metrics::ApiMetrics;
 use crate::node_stats::Summaries;
-use crate::options::{ControllerOptions, OidcOptions, Options, settings};
+use crate::options::{ControllerOptions, HardeningOptions, OidcOptions, Options, settings};
 use crate::server::{self, Drain, server_config_trusting};
 use crate::servers::{self, Schedule};
 use crate::service_account::{ISSUER, open_issuer};
@@ -123,11 +123,13 @@ impl Server {
         mut options: Options,
         mut controllers: ControllerOptions,
         oidc: OidcOptions,
+        hardening: HardeningOptions,
         credentials: CredentialOptions,
         default_snapshots: bool,
         inherited: Vec<TcpListener>,
     ) -> anyhow::Result<Self> {
         check(&options)?;
+        let hardening = hardening.given()?;
         let schedule = Schedule::of(&options, default_snapshots)?;
         let chosen_tokens = credentials.chosen_tokens(&options)?;
         litek8s_daemon::mounts::wait(&options.data_dir).await;
@@ -139,7 +141,7 @@ impl Server {
         let oidc = litek8s_oidc::Authenticator::start(&oidc, ISSUER)?;
         let mut listeners = listen(&options, inherited)?;
         let mut addresses = local_addresses(&listeners)?;
-        let mut startup = Startup::new(&options, &controllers);
+        let mut startup = Startup::new(&options, &controllers, hardening);
         let advertised = advertised(&options, &addresses, &startup).await;
         startup.check_directory(&options, advertised).await?;
         upgrade::snapshot(&options, schedule.as_ref()).await;
@@ -156,7 +158,9 @@ impl Server {
         if settled.is_err() {
             replica.stop().await;
         }
-        let pending = settled?;
+        let (pending, hardening) = settled?;
+        let mut settings = settings::of(&options, &controllers);
+        settings.extend(hardening.settings.clone());
         let vips: Vec<_> =
             controllers.api_vip.addresses().map(|vip| SocketAddr::new(vip, advertised.port())).collect();
         for listener in api_vip::listen(&vips, &addresses)? {
@@ -209,7 +213,7 @@ impl Server {
             aggregation,
             metrics,
             servers: Live::new(options.node_name(), advertised, member.address.clone())
-                .started(member.port.is_some(), settings::of(&options, &controllers)),
+                .started(member.port.is_some(), settings),
             shared: Shared::new(&options.data_dir, server_token, agent_token).with_tokens(tokens.clone()),
             encryption: Some(encryption),
             streams: Streams::default(),
@@ -217,6 +221,7 @@ impl Server {
             summaries: Summaries::default(),
             monitoring: Default::default(),
             controllers,
+            hardening,
             discovery: Default::default(),
             open_streams: Default::default(),
             routes: crate::routes::ROUTES,

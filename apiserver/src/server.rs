@@ -3,6 +3,7 @@
 
 mod budget;
 mod connection;
+mod guesses;
 mod metered;
 mod plain_http;
 mod socket;

@@ -9,16 +9,18 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from harness.client import Client, Json
+from harness.client import Client, Json, read_kubeconfig, write_kubeconfig
+from harness.programs import KUBECTL, run
 from harness.servers import Servers, free_ports
 from harness.waiting import wait_for
 
 PROVIDER = str(Path(__file__).absolute().parent.parent / "oidc/provider.mjs")
 REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"
 NOW = int(time.time())
+MAX_TOKEN = 128 * 1024
 ABSENT = "(absent)"
 VALID = {"aud": "a", "sub": "1", "email": "j@example.org", "tenant": "home", "iat": NOW, "exp": NOW + 3600}
 
@@ -90,6 +92,7 @@ def tokens(directory: Path, issuer: str) -> dict[str, str]:
     header, valid = {"alg": "RS256"}, {"iss": issuer, **VALID}
     cases: dict[str, Json] = {
         "valid": ("own", header, valid),
+        "longest": ("own", header, {**valid, "padding": "x" * ((MAX_TOKEN - 1024) * 3 // 4)}),
         "issuer with a slash": ("own", header, {**valid, "iss": f"{issuer}/"}),
         "another key under a known ID": ("other", {**header, "kid": "own-rsa"}, valid),
         **{f"header {odd}": ("own", header | odd, valid) for odd in HEADERS},
@@ -131,6 +134,14 @@ def differences(theirs: Client, ours: Client, mode: str, cases: dict[str, str]) 
     return found
 
 
+def log_in(directory: Path, token: str) -> None:
+    """At litek8s, by HTTP/2 and by HTTP/1.1."""
+    cluster = read_kubeconfig(directory / "data/admin.kubeconfig")["clusters"][0]["cluster"]
+    kubeconfig = write_kubeconfig(directory / "user.kubeconfig", cluster, token)
+    run(KUBECTL, f"--kubeconfig={kubeconfig}", "get", "--raw=/api")
+    Client(kubeconfig).send("GET", "/api")
+
+
 def compare(servers: Servers, binary: Path, programs: Path) -> list[str]:
     directory, [port] = servers.directory, free_ports(1)
     url, file = f"https://127.0.0.1:{port}", directory / "authentication.json"
@@ -154,6 +165,10 @@ def compare(servers: Servers, binary: Path, programs: Path) -> list[str]:
     theirs, ours = map(Client, servers.both(binary, programs))
     cases = tokens(directory, url)
     await_name("oidc:j@example.org")
+    log_in(directory, cases["longest"])
+    with suppress(ChildProcessError):
+        log_in(directory, cases["email_verified=False"])
+    await_log(binary.name, 'source=127.0.0.1 listener="api" suppressed=0 reason="oidc: ')
     # An invalid file changes nothing.
     configure({})
     await_log(binary.name, "failed to reload")

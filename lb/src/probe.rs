@@ -8,7 +8,7 @@ use http::StatusCode;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use litek8s_daemon::servers::{self, CA_PATH, LONGEST_ANSWER, SERVERS_PATH, ServerUrl, Told};
+use litek8s_daemon::servers::{self, CA_PATH, LONGEST_ANSWER, READY_PATH, SERVERS_PATH, ServerUrl, Told};
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -60,7 +60,11 @@ async fn attempt(server: &ServerUrl, believer: &Believer, path: &Path) -> anyhow
     }
     let believer = found.learned.as_deref().unwrap_or(believer);
     let mut connection = connect(server, believer, path).await?;
-    let (status, text) = path.round_trip(ask(&mut connection, server, "/readyz")).await?;
+    let (mut status, mut text) = path.round_trip(ask(&mut connection, server, "/readyz")).await?;
+    // The server runs with `--anonymous-auth=false`.
+    if status == StatusCode::UNAUTHORIZED {
+        (status, text) = path.round_trip(ask(&mut connection, server, READY_PATH)).await?;
+    }
     if status != StatusCode::OK {
         let stops = text.lines().any(|line| line.starts_with(STOPS));
         found.health = if stops { Health::Stopping } else { Health::Unready };

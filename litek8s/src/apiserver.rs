@@ -9,7 +9,9 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::Args;
 use litek8s_api_vip::Candidacy;
-use litek8s_apiserver::options::{ApiVips, ControllerOptions, GivenFlags, OidcOptions, Options};
+use litek8s_apiserver::options::{
+    ApiVips, ControllerOptions, GivenFlags, HardeningOptions, OidcOptions, Options,
+};
 use litek8s_apiserver::run::{Access, CredentialOptions, OnLeader, Server};
 use litek8s_controllers::mesh::PodNetworks;
 use litek8s_controllers::{ControllerMetrics, InProcess, PolicyOptions, Settings};
@@ -49,6 +51,8 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     oidc: OidcOptions,
     #[command(flatten)]
+    hardening: HardeningOptions,
+    #[command(flatten)]
     in_cluster_port: InClusterPort,
     #[command(flatten)]
     node: Node,
@@ -65,6 +69,7 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
         .controllers(built_in)
         .default_snapshots(!arguments.disable_snapshots)
         .oidc(arguments.oidc)
+        .hardening(arguments.hardening)
         .credentials(arguments.credentials);
     let Some(server) = shutdown.run_until_cancelled(builder.open()).await else {
         return Ok(());

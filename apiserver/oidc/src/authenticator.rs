@@ -101,8 +101,7 @@ fn compile(text: &str, own_issuer: &str) -> Result<BTreeMap<String, Settings>, S
     }
     if configuration.anonymous.is_some() {
         tracing::warn!(
-            "failed to apply `anonymous` of --authentication-config: health, version and what machines need to join \
-             stay open, and all else needs credentials"
+            "failed to apply `anonymous` of --authentication-config, ignoring it; use --anonymous-auth"
         );
     }
     let mut all = BTreeMap::new();

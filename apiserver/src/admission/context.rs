@@ -7,6 +7,7 @@ use litek8s_store::{GroupResource, Object, View};
 use serde_json::Value;
 
 use super::Admission;
+use super::configuration::Configuration;
 use crate::authorization::Authorizer;
 use crate::egress::Dialer;
 use crate::metrics::AdmissionMetrics;
@@ -30,6 +31,7 @@ pub(crate) struct Context<'a> {
     pub(crate) network_policy: bool,
     /// How long a pod tolerates by default a node that is not ready, and one that is unreachable.
     pub(crate) toleration_seconds: [u32; 2],
+    pub(crate) configuration: &'a Configuration,
     pub(crate) admission: &'a Admission,
     pub(crate) authorizer: &'a Authorizer,
     pub(crate) catalog: &'a dyn Catalog,

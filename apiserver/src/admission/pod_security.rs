@@ -1,10 +1,11 @@
-//! The `PodSecurity` plugin: Pod Security Standards as the labels of the namespace ask for them, in the modes
-//! `enforce`, `warn` and `audit`.
+//! The `PodSecurity` plugin: Pod Security Standards as the labels of the namespace or the cluster's defaults ask for
+//! them, in the modes `enforce`, `warn` and `audit`.
 
 mod baseline;
 mod pod;
 mod policy;
 mod restricted;
+mod settings;
 mod violation;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use crate::response::Failure;
 
 use pod::Pod;
 use policy::{Policy, Standard};
+pub(crate) use settings::Settings;
 use violation::plural;
 
 /// The most pods that a change of a namespace's labels is checked against.
@@ -29,17 +31,18 @@ pub(super) fn check(attributes: &Attributes<'_>, object: &Value) -> Result<(), F
     if attributes.operation == Operation::Delete {
         return Ok(());
     }
-    let policy = |object: &Value| Policy::of(&attributes.namespace_labels(Some(object)).unwrap_or_default());
-    if attributes.is_namespace()
-        && let Some(old) = attributes.old
-    {
-        let enforce = policy(object).enforce;
-        if enforce.may_exceed(policy(old).enforce) {
-            warn_of_existing_pods(attributes, enforce);
-        }
+    if attributes.is_namespace() {
+        warn_of_labels(attributes, object);
     }
     let Some((template, is_pod)) = template(attributes, object) else { return Ok(()) };
-    let Policy { enforce, audit, warn } = policy(object);
+    let cx = attributes.cx;
+    let Settings { defaults, exemptions } = &cx.configuration.pod_security;
+    if let Some(reason) = exemptions.reason(cx.namespace, &cx.user.name, template) {
+        attributes.annotate("pod-security.kubernetes.io/exempt", reason);
+        return Ok(());
+    }
+    let labels = attributes.namespace_labels(Some(object)).unwrap_or_default();
+    let Policy { enforce, audit, warn } = Policy::of(&labels, defaults);
     if is_pod {
         attributes.annotate("pod-security.kubernetes.io/enforce-policy", &enforce.to_string());
     }
@@ -89,14 +92,33 @@ fn is_significant(old: &Pod, new: &Pod) -> bool {
     !before.eq(after) || baseline::app_armor_annotations(old) != baseline::app_armor_annotations(new)
 }
 
+/// Warns if the new labels of a namespace have no effect, or if its pods violate them.
+fn warn_of_labels(attributes: &Attributes<'_>, namespace: &Value) {
+    let (cx, name) = (attributes.cx, attributes.name);
+    let Settings { defaults, exemptions } = &cx.configuration.pod_security;
+    let labels = |object: &Value| attributes.namespace_labels(Some(object)).unwrap_or_default();
+    let enforce = |object: &Value| Policy::of(&labels(object), defaults).enforce;
+    if attributes.old.is_some_and(|old| !enforce(namespace).may_exceed(enforce(old))) {
+        return;
+    }
+    if !exemptions.has_namespace(name) {
+        warn_of_existing_pods(attributes, enforce(namespace));
+    } else if let Some(policy) = Policy::describe_labels(&labels(namespace), defaults) {
+        cx.warnings.add(format!(
+            "namespace {name:?} is exempt from Pod Security, and the policy ({policy}) will be ignored"
+        ));
+    }
+}
+
 /// Names the pods of a namespace that could not be created again under its new level.
 fn warn_of_existing_pods(attributes: &Attributes<'_>, enforce: Standard) {
     let (cx, namespace) = (attributes.cx, attributes.name);
     let mut stored = cx.view.list(&litek8s_store::GroupResource::new("", "pods"), Some(namespace));
     let mut by_reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for object in stored.by_ref().take(MAX_EXISTING_PODS) {
-        let Ok(pod) = serde_json::from_slice::<Value>(&object.json).and_then(|pod| Pod::deserialize(&pod))
-        else {
+        let pod = serde_json::from_slice::<Value>(&object.json).ok();
+        let pod = pod.filter(|pod| !cx.configuration.pod_security.exemptions.has_runtime_class_of(pod));
+        let Some(pod) = pod.and_then(|pod| Pod::deserialize(&pod).ok()) else {
             continue;
         };
         let reasons: Vec<_> = enforce.violations(&pod).iter().map(|violation| violation.reason).collect();

@@ -8,6 +8,7 @@ use super::Api;
 use crate::authentication::PeerCertificate;
 use crate::request::{RequestBody, RequestContext, RequestInfo};
 use crate::response::Response;
+use crate::server::Account;
 
 /// A request as handlers get it.
 pub(crate) type Request = http::Request<RequestBody>;
@@ -38,4 +39,6 @@ pub(crate) struct Anonymous<'a> {
     pub(crate) info: &'a RequestInfo,
     /// The client certificate of the connection, if any.
     pub(crate) peer: Option<&'a Arc<PeerCertificate>>,
+    /// The accounting of the request, which knows its source.
+    pub(crate) account: Option<&'a Account>,
 }

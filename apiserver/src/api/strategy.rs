@@ -98,6 +98,7 @@ impl WriteContext<'_> {
             annotations,
             dry_run,
             network_policy: !api.controllers.disable_network_policy,
+            configuration: &api.hardening.admission,
             toleration_seconds: [
                 api.controllers.default_not_ready_toleration_seconds,
                 api.controllers.default_unreachable_toleration_seconds,

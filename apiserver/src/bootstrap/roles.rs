@@ -141,7 +141,7 @@ const ROLES: &[Role] = &[
     },
     Role {
         name: "system:monitoring",
-        rules: &[At("get", MONITORED)],
+        rules: &[At("get", MONITORED), On("get", "core", "nodes/metrics")],
         groups: &["system:monitoring"],
         ..PLAIN
     },

@@ -73,6 +73,7 @@ impl Server {
             cluster_cidrs: vec!["10.42.0.0/16".parse().unwrap()],
             max_object: 1_572_864,
             admission: crate::admission::Admission::default(),
+            hardening: Default::default(),
             aggregation: crate::backends::Aggregation::open(dir.path(), std::time::SystemTime::now())
                 .unwrap(),
             metrics: ApiMetrics::default(),

@@ -9,7 +9,7 @@ use clap::{ArgMatches, Parser};
 use ipnet::IpNet;
 use litek8s_cluster::record::Record;
 
-use crate::options::{ApiVips, ControllerOptions, Options};
+use crate::options::{ApiVips, ControllerOptions, Options, hardening};
 
 pub(crate) use litek8s_cluster::protocol::{HEARTBEAT, Settings};
 
@@ -191,16 +191,21 @@ pub(crate) fn differences(own: &Settings, cluster: &Settings) -> Option<String> 
 ///
 /// Removing a flag restores its default, except that address ranges stay: a forgotten flag must not renumber a cluster.
 pub(crate) fn changes(before: &Settings, given: &Settings, cluster: &Settings) -> Settings {
-    let change = |Setting { flag, default, .. }: &Setting| {
-        let (was, stored) = (before.get(*flag), cluster.get(*flag)?);
-        let value = match given.get(*flag) {
-            Some(now) if Some(now) != was => now.as_str(),
-            None if was == Some(stored) && ![SERVICE_CIDR, CLUSTER_CIDR].contains(flag) => default,
+    let change = |(flag, default): (&str, &str)| {
+        // A cluster of a version without hardening flags has run with their defaults.
+        let implied =
+            (!cluster.is_empty() && hardening::DEFAULTS.contains(&(flag, default))).then_some(default);
+        let [was, now, stored] = [before, given, cluster].map(|all| all.get(flag).map(String::as_str));
+        let stored = stored.or(implied)?;
+        let value = match now {
+            Some(now) if Some(now) != was => now,
+            None if was == Some(stored) && ![SERVICE_CIDR, CLUSTER_CIDR].contains(&flag) => default,
             Some(_) | None => return None,
         };
-        (value != stored).then(|| ((*flag).to_owned(), value.to_owned()))
+        (value != stored).then(|| (flag.to_owned(), value.to_owned()))
     };
-    SETTINGS.iter().filter_map(change).collect()
+    let flags = SETTINGS.iter().map(|setting| (setting.flag, setting.default));
+    flags.chain(hardening::DEFAULTS).filter_map(change).collect()
 }
 
 #[cfg(test)]

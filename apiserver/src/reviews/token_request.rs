@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{AUTHENTICATION, seconds};
 use crate::api::Api;
-use crate::request::RequestInfo;
+use crate::request::{RequestContext, RequestInfo};
 use crate::service_account::{Bound, Claims, ISSUER, Reference};
 
 /// The default lifetime of a token in seconds.
@@ -24,9 +24,10 @@ const EXTENDED_LIFE: i64 = 365 * 24 * 3_600;
 pub(super) fn issue(
     api: &Api,
     view: &View,
-    info: &RequestInfo,
+    ctx: &RequestContext,
     request: &mut Value,
 ) -> Result<Value, Status> {
+    let info = &ctx.info;
     let account = find(view, "serviceaccounts", &info.namespace, &info.name)
         .ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), &info.name))?;
     let spec = &request["spec"];
@@ -37,7 +38,7 @@ pub(super) fn issue(
         .filter_map(|a| a.as_str().map(str::to_owned))
         .collect();
     let audiences = if audiences.is_empty() { vec![ISSUER.to_owned()] } else { audiences };
-    let life = spec["expirationSeconds"].as_i64().unwrap_or(DEFAULT_LIFE);
+    let mut life = spec["expirationSeconds"].as_i64().unwrap_or(DEFAULT_LIFE);
     if !LIFE.contains(&life) {
         let detail = if life < *LIFE.start() {
             "may not specify a duration less than 10 minutes"
@@ -47,6 +48,10 @@ pub(super) fn issue(
         return Err(invalid(FieldError::invalid("spec.expirationSeconds", life, detail)));
     }
     let bound = bound(view, info, &spec["boundObjectRef"])?;
+    if let Some(max) = api.hardening.max_token_expiration.filter(|max| life > *max) {
+        ctx.warnings.add(format!("requested expiration of {life} seconds shortened to {max} seconds"));
+        life = max;
+    }
     let now = api.clock.now();
     api.pki.check_clock(now.into())?;
     let id = uuid::Uuid::new_v4().to_string();
@@ -59,7 +64,8 @@ pub(super) fn issue(
     );
     // The answer names the end that was asked for, so that an extended token is replaced in time as well.
     let ends = jiff::Timestamp::from_second(claims.exp).map_err(Status::internal)?;
-    if life == PROJECTED_LIFE && claims.kubernetes.pod.is_some() && audiences.iter().all(|a| a == ISSUER) {
+    let is_projected = life == PROJECTED_LIFE && claims.kubernetes.pod.is_some();
+    if api.hardening.extend_token_expiration && is_projected && audiences.iter().all(|a| a == ISSUER) {
         claims.kubernetes.warnafter = Some(claims.exp);
         claims.exp = claims.iat + EXTENDED_LIFE;
     }

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 
 use super::{CredentialOptions, Server};
-use crate::options::{ControllerOptions, OidcOptions, Options};
+use crate::options::{ControllerOptions, HardeningOptions, OidcOptions, Options};
 use crate::server;
 
 /// The settings of a server that is not open yet.
@@ -14,6 +14,7 @@ pub struct ServerBuilder {
     options: Options,
     controllers: ControllerOptions,
     oidc: OidcOptions,
+    hardening: HardeningOptions,
     credentials: CredentialOptions,
     default_snapshots: bool,
     inherited: Option<Vec<TcpListener>>,
@@ -25,6 +26,7 @@ impl ServerBuilder {
             options,
             controllers: ControllerOptions::default(),
             oidc: OidcOptions::default(),
+            hardening: HardeningOptions::default(),
             credentials: CredentialOptions::default(),
             default_snapshots: true,
             inherited: None,
@@ -39,6 +41,11 @@ impl ServerBuilder {
     /// Sets the issuers whose ID tokens are accepted.
     pub fn oidc(self, oidc: OidcOptions) -> Self {
         Self { oidc, ..self }
+    }
+
+    /// Sets the flags that restrict what clients may do.
+    pub fn hardening(self, hardening: HardeningOptions) -> Self {
+        Self { hardening, ..self }
     }
 
     /// Sets the flags for the tokens and the kubeconfig that the server writes.
@@ -69,6 +76,7 @@ impl ServerBuilder {
                 self.options,
                 self.controllers,
                 self.oidc,
+                self.hardening,
                 self.credentials,
                 self.default_snapshots,
                 inherited,

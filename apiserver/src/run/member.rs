@@ -249,17 +249,25 @@ mod tests {
         let new = ["--cluster-init", "--raft-listen", "127.0.0.1:0"];
         let Flags { options } = clap::Parser::try_parse_from(known.into_iter().chain(new)).unwrap();
         drop(
-            Member::prepare(&options, advertised, &Startup::new(&options, &Default::default()))
-                .await
-                .unwrap(),
+            Member::prepare(
+                &options,
+                advertised,
+                &Startup::new(&options, &Default::default(), Default::default()),
+            )
+            .await
+            .unwrap(),
         );
         let written = || std::fs::metadata(directory.path().join(NOTE)).unwrap().ino();
         let before = written();
         let Flags { options } = clap::Parser::try_parse_from(known).unwrap();
         drop(
-            Member::prepare(&options, advertised, &Startup::new(&options, &Default::default()))
-                .await
-                .unwrap(),
+            Member::prepare(
+                &options,
+                advertised,
+                &Startup::new(&options, &Default::default(), Default::default()),
+            )
+            .await
+            .unwrap(),
         );
         assert_eq!(written(), before);
     }

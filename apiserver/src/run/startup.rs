@@ -17,7 +17,7 @@ use litek8s_store::{Command, Outcome};
 use super::member::{is_clustered, token_files};
 use crate::join::SERVER_TOKEN_USER;
 use crate::options::settings::{API_VIP, HEARTBEAT, SERVICE_CIDR, Settings};
-use crate::options::{ControllerOptions, Options, settings};
+use crate::options::{ControllerOptions, Hardening, Options, settings};
 use crate::servers::{Pending, ranges};
 
 /// How long the server at this one's former address may take to say who it is.
@@ -32,10 +32,11 @@ pub(super) struct Startup {
 }
 
 impl Startup {
-    pub(super) fn new(options: &Options, controllers: &ControllerOptions) -> Self {
+    /// `hardening` has the further settings that the operator gave.
+    pub(super) fn new(options: &Options, controllers: &ControllerOptions, hardening: Settings) -> Self {
         Self {
             last: LastStart::load(&options.data_dir),
-            given: settings::given(options, controllers),
+            given: settings::given(options, controllers).into_iter().chain(hardening).collect(),
             joined: None,
         }
     }
@@ -160,7 +161,7 @@ impl Startup {
         replica: &Replica,
         (advertised, joined): (SocketAddr, Option<Settings>),
         (options, controllers): (&mut Options, &mut ControllerOptions),
-    ) -> anyhow::Result<Pending> {
+    ) -> anyhow::Result<(Pending, Hardening)> {
         // Opening the store may have begun a join.
         self.joined = joined;
         // Only a server that is alone has the newest state when it opens.
@@ -189,6 +190,7 @@ impl Startup {
         if let Err(error) = settings::apply(&applied, options, controllers) {
             tracing::warn!(error, "failed to apply kube-system/litek8s-settings; using the flags");
         }
+        let hardening = Hardening::of(&self.given, &applied);
         super::check(options).context("with the cluster's settings")?;
         let is_given = self.given.get(API_VIP) == Some(&controllers.api_vip.to_string());
         controllers.api_vip = super::api_vip::settle(controllers.api_vip, is_given, options, advertised)?;
@@ -214,7 +216,7 @@ impl Startup {
         // A failure is reported when it is tried again.
         let saved = self.last.as_ref() == Some(&last_start) || last_start.save(&options.data_dir).is_ok();
         let (data_dir, offer_tokens) = (options.data_dir.clone(), self.joined.is_none());
-        Ok(Pending { data_dir, given: self.given, changes, last_start, saved, offer_tokens })
+        Ok((Pending { data_dir, given: self.given, changes, last_start, saved, offer_tokens }, hardening))
     }
 }
 

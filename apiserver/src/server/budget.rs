@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
 
 use hyper::body::{Body, SizeHint};
 use litek8s_daemon::connections::{Reason, Slot};
@@ -16,7 +17,9 @@ use litek8s_machinery::status::Status;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use super::guesses::Guesses;
 use super::metered;
 use crate::request::{MASTERS, MAX_BODY, RequestInfo, UserInfo};
 use crate::response::Response;
@@ -79,6 +82,7 @@ impl Drop for Charge {
 #[derive(Debug, Default)]
 pub(super) struct Budgets {
     clients: Mutex<HashMap<String, Weak<Usage>>>,
+    guesses: Mutex<Guesses>,
     refused: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
@@ -186,6 +190,25 @@ impl Account {
             if open > MAX_UPLOADS {
                 slot.close(Reason::Unread);
             }
+        }
+    }
+
+    /// Counts a join token for the connection's source, see [`Guesses::delay`].
+    pub(crate) fn guess_delay(&self, is_wrong: bool) -> Option<Duration> {
+        let Connection { slot, budgets, .. } = &*self.connection;
+        let mut guesses = budgets.guesses.lock().unwrap_or_else(PoisonError::into_inner);
+        guesses.delay(slot.address(), is_wrong, Instant::now())
+    }
+
+    /// Logs why the request's credential was refused.
+    pub(crate) fn report_refusal(&self, reason: &str) {
+        self.connection.slot.report_refusal(reason);
+    }
+
+    /// The same for the failed check of a credential, unless the server was at fault.
+    pub(crate) fn report_failure(&self, status: &Status) {
+        if matches!(status.code, 401 | 429) {
+            self.report_refusal(status.message.trim_start_matches("Unauthorized: "));
         }
     }
 

@@ -29,10 +29,9 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const UNAUTHENTICATED_IDLE: Duration = Duration::from_secs(60);
 /// The time limit for the head of the next request, idle time included. Clients close idle connections earlier.
 const HEADER_READ: Duration = Duration::from_secs(180);
-/// The largest head of an HTTP/1.1 request in bytes, which also bounds the read buffer.
-const MAX_HEAD: usize = 128 * 1024;
-/// The largest head of an HTTP/2 request in bytes.
-const MAX_HEADER_LIST: u32 = 64 * 1024;
+/// The largest head of a request in bytes: an ID token of 128 KiB, and 32 KiB for the rest. It also bounds the read
+/// buffer of HTTP/1.1.
+const MAX_HEAD: u32 = 160 * 1024;
 /// The most concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 250;
 /// The interval of pings on an idle HTTP/2 connection, and the time limit for their answer.
@@ -58,7 +57,10 @@ pub(super) async fn connection<H: Handler>(
     let handshake = async { acceptor.accept(super::plain_http::refuse(stream).await?).await };
     let stream = match tokio::time::timeout(HANDSHAKE, handshake).await {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return tracing::debug!(%from, %error, "TLS handshake failed"),
+        Ok(Err(error)) => {
+            shared.slot.report_handshake(&error);
+            return tracing::debug!(%from, %error, "TLS handshake failed");
+        }
         Err(_) => return shared.slot.close(Reason::Timeout),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
@@ -105,7 +107,7 @@ where
         .keep_alive_interval(PING.0)
         .keep_alive_timeout(PING.1)
         .max_concurrent_streams(MAX_STREAMS)
-        .max_header_list_size(MAX_HEADER_LIST)
+        .max_header_list_size(MAX_HEAD)
         .initial_stream_window_size(WINDOW.0)
         .initial_connection_window_size(WINDOW.1);
     let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
@@ -136,7 +138,7 @@ where
         }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ).max_buf_size(MAX_HEAD);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ).max_buf_size(MAX_HEAD as usize);
     let serving = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     let mut serving = std::pin::pin!(serving);
     let lingered = async {

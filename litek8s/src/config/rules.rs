@@ -110,11 +110,10 @@ const API_SERVER: Table = &[
     ("audit-log-path=-", Refused("the audit log needs a file")),
     ("oidc-* authentication-config audit-policy-file audit-log-path audit-log-maxsize audit-log-maxbackup request-timeout \
       max-requests-inflight max-mutating-requests-inflight default-not-ready-toleration-seconds \
-      default-unreachable-toleration-seconds advertise-address", Same),
-    ("enable-admission-plugins=NodeRestriction authorization-mode=Node,RBAC allow-privileged=true service-account-lookup=true \
+      default-unreachable-toleration-seconds advertise-address anonymous-auth enable-admission-plugins \
+      admission-control-config-file service-account-max-token-expiration service-account-extend-token-expiration", Same),
+    ("authorization-mode=Node,RBAC allow-privileged=true service-account-lookup=true \
       service-node-port-range=30000-32767", Holds),
-    ("anonymous-auth=true", Ignored("the paths that need no credentials are fixed (docs/reference/security.md)")),
-    ("admission-control-config-file", Refused("set the level of Pod Security by the labels of each namespace")),
     ("encryption-provider-config*", Ignored("Secrets are encrypted on disk: see `litek8s secrets-encrypt`")),
     ("audit-log-maxage", Ignored("`audit-log-maxbackup` limits the old logs")),
     ("event-ttl enable-aggregator-routing watch-cache* etcd-*", FIXED),

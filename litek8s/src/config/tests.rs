@@ -107,6 +107,10 @@ fn the_spellings_of_k3s_become_our_flags() {
             "--kube-apiserver-arg oidc-issuer-url=https://id.example --kube-apiserver-arg=oidc-client-id=k",
             "--oidc-issuer-url=https://id.example --oidc-client-id=k",
         ),
+        (
+            "--kube-apiserver-arg anonymous-auth=false --kube-apiserver-arg=enable-admission-plugins=NodeRestriction,DenyServiceExternalIPs",
+            "--anonymous-auth=false --enable-admission-plugins=NodeRestriction,DenyServiceExternalIPs",
+        ),
         ("--disable=servicelb", "--disable-loadbalancer-ports --in-cluster-port=0"),
         ("--https-listen-port 7443 --bind-address ::", "--listen=[::]:7443"),
         ("--kubelet-arg --node-labels=a=b,c=", "--node-label=a=b --node-label=c="),
