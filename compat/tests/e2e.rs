@@ -68,6 +68,8 @@ mod forwarding;
 mod gateways;
 #[path = "e2e/hand_over.rs"]
 mod hand_over;
+#[path = "e2e/hardening.rs"]
+mod hardening;
 #[path = "e2e/homes.rs"]
 mod homes;
 #[path = "e2e/hosts.rs"]

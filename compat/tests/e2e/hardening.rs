@@ -1,0 +1,164 @@
+//! A cluster with the settings of `docs/how-to/hardening.md`, in which `docs/how-to/lend-a-namespace.md` is followed.
+//! Only the first server has the settings; the second one, the node and the load balancer come after it.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, Kubectl, eventually, litek8s, tool};
+use litek8s_lab::{Lab, LabOptions, Layout, Member, Role, Runtime};
+
+const HARDENING: &str = include_str!("../../../docs/how-to/hardening.md");
+const LENDING: &str = include_str!("../../../docs/how-to/lend-a-namespace.md");
+const SAMPLE: &str = include_str!("../../../docs/samples/lending/namespace.yaml");
+const NODE: Member = Member::Node(1);
+const RUN: &str = "run web --image localhost/busybox:debian";
+const SERVE: &str = r#"--port 8080 --expose --overrides {"spec":{"terminationGracePeriodSeconds":1}} --command -- httpd -f -p 8080 -h /etc"#;
+
+#[tokio::test]
+async fn a_hardened_cluster_lends_a_namespace() -> Result<()> {
+    let files = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let (files, layout) = (files.path(), Layout { servers: 2, ..Layout::lan(1) });
+    let options = LabOptions {
+        name: "hardened".to_owned(),
+        layout,
+        program: hardened(files)?,
+        suite: true,
+        disks: None,
+    };
+    let cluster = Cluster::of(Lab::builder(options).runtime(Runtime::Auto)).await?.load(&["busybox"])?;
+    fs::write(files.join("namespace.yaml"), SAMPLE)?;
+    let steps = blocks(LENDING, "sh");
+    let (take_back, lend) = steps.split_last().context("the page has no commands")?;
+    let printed = shell(&cluster, files, &lend.concat())?;
+    ensure!(printed.lines().any(|line| line == "subject=CN=alice"), "{printed}");
+
+    let alice = Kubectl::new(&files.join("alice.kubeconfig"))?;
+    for user in [&alice, &cluster.kubectl] {
+        run(user, &format!("{RUN} {SERVE}"))?;
+    }
+    every_server_has_the_settings(&cluster)?;
+    wrong_tokens_are_slowed_and_logged(&cluster)?;
+    she_cannot_exceed_her_share(&alice)?;
+    her_pods_reach_only_each_other(&cluster, &alice)?;
+
+    shell(&cluster, files, take_back)?;
+    eventually("the revocation", || is_refused(run(&alice, "get --raw /api"), "You must be logged in"))?;
+    cluster.passed()
+}
+
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
+}
+
+/// A program that is litek8s, and gives the first server the page's files.
+fn hardened(files: &Path) -> Result<PathBuf> {
+    let (directory, program) = (files.display().to_string(), files.join("litek8s"));
+    for (name, text) in ["server.yaml", "admission.yaml"].into_iter().zip(blocks(HARDENING, "yaml")) {
+        fs::write(files.join(name), text.replace("/etc/litek8s", &directory))?;
+    }
+    let first = format!(
+        "case \"$*\" in *--cluster-init*) export LITEK8S_CONFIG_FILE='{directory}/server.yaml';; esac"
+    );
+    fs::write(&program, format!("#!/bin/sh\n{first}\nexec '{}' \"$@\"\n", litek8s()?.display()))?;
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+    Ok(program)
+}
+
+/// Runs commands of the page as the administrator.
+fn shell(cluster: &Cluster, files: &Path, script: &str) -> Result<String> {
+    let output = Command::new("bash")
+        .args(["-e", "-o", "pipefail", "-c", script])
+        .current_dir(files)
+        .env("PATH", format!("{}:{}:{}", files.display(), tool("bin")?.display(), std::env::var("PATH")?))
+        .env("HOME", files)
+        .env("KUBECONFIG", cluster.lab.kubeconfig())
+        .env("SERVER", run(&cluster.kubectl, "config view --minify -o jsonpath={..server}")?.trim())
+        .output()?;
+    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn run(kubectl: &Kubectl, line: &str) -> Result<String> {
+    kubectl.ok(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn is_refused(result: Result<String>, reason: &str) -> Result<()> {
+    let error = result.err().with_context(|| format!("it succeeded, expected {reason:?}"))?;
+    ensure!(format!("{error:#}").contains(reason), "expected {reason:?}: {error:#}");
+    Ok(())
+}
+
+/// The status codes that the node's machine gets from a server.
+fn codes(cluster: &Cluster, server: &Member, path: &str, flags: &[&str]) -> Result<String> {
+    let url = format!("https://{}:6443{path}", cluster.lab.topology().reached_at(server)[0]);
+    let curl = ["curl", "-ks", "-m", "60", "-o", "/dev/null", "-w", "%{http_code} ", &url];
+    Ok(cluster.run(&NODE, &[&curl, flags].concat())?.trim().to_owned())
+}
+
+fn every_server_has_the_settings(cluster: &Cluster) -> Result<()> {
+    let (kubectl, kubeconfig) = (tool("bin/kubectl")?, cluster.lab.kubeconfig());
+    for server in cluster.lab.topology().servers() {
+        ensure!(codes(cluster, &server, "/{readyz,version}", &[])? == "401 401");
+        let line = format!(
+            "{} --kubeconfig {} --cache-dir= --server https://{}:6443 {RUN} --privileged --dry-run=server",
+            kubectl.display(),
+            kubeconfig.display(),
+            cluster.lab.topology().reached_at(&server)[0]
+        );
+        is_refused(cluster.run(&NODE, &line.split(' ').collect::<Vec<_>>()), "violates PodSecurity")?;
+    }
+    Ok(())
+}
+
+/// They come from the node's address, whose agent has yet to serve the other checks.
+fn wrong_tokens_are_slowed_and_logged(cluster: &Cluster) -> Result<()> {
+    let token = fs::read_to_string(cluster.lab.data_dir(&Member::Server).join("agent-token"))?;
+    let ask = |token: &str| {
+        let flags = ["--parallel", "--parallel-max", "16", "--oauth2-bearer", token];
+        codes(cluster, &Member::Server, "/v1-litek8s/ranges?[1-100]", &flags)
+    };
+    let wrong = ask(&format!("{}x", token.trim()))?;
+    ensure!(wrong.contains("401") && wrong.contains("429") && !wrong.contains("200"), "{wrong}");
+    let right = ask(token.trim())?;
+    ensure!(right.contains("200") && !right.contains("429"), "{right}");
+    let log = fs::read_to_string(cluster.lab.log(Role::Apiserver, &Member::Server))?;
+    let lines = log.matches("failed to authenticate a client source=192.0.2.1 ").count();
+    ensure!((10..=20).contains(&lines) && log.contains("mistyped") && !log.contains(token.trim()), "{log}");
+    Ok(())
+}
+
+fn she_cannot_exceed_her_share(alice: &Kubectl) -> Result<()> {
+    for (line, reason) in [
+        ("get secrets -n default", "cannot list"),
+        ("delete quota share", "cannot delete"),
+        ("label namespace alice pod-security.kubernetes.io/enforce-", "cannot patch"),
+        ("run root --image none --privileged", "violates PodSecurity"),
+        (
+            r#"run first --image none --overrides {"spec":{"priorityClassName":"system-node-critical"}}"#,
+            "exceeded quota",
+        ),
+        ("create service loadbalancer port --tcp 80", "exceeded quota"),
+        ("expose pod web --name address --external-ip 192.0.2.99", "external IPs is denied"),
+        ("create ingress host --rule shop.example.org/=web:8080", "only hosts that end in"),
+        ("create ingress all --rule /=web:8080", "only hosts that end in"),
+    ] {
+        is_refused(run(alice, line), reason).context(line)?;
+    }
+    run(alice, "create ingress own --rule blog.alice.example.org/=web:8080,tls=blog").map(drop)
+}
+
+fn her_pods_reach_only_each_other(cluster: &Cluster, alice: &Kubectl) -> Result<()> {
+    let owner = &cluster.kubectl;
+    let connect = |from, to: &str| run(from, &format!("exec web -- nc -w 1 {to} -e true"));
+    for user in [alice, owner] {
+        eventually("her Service", || connect(user, "web.alice.svc.cluster.local 8080"))?;
+    }
+    for to in ["web.default.svc.cluster.local 8080", "192.0.2.1 10250"] {
+        eventually("a connection of the owner's pod", || connect(owner, to))?;
+        is_refused(connect(alice, to), "timed out").context(to)?;
+    }
+    Ok(())
+}
