@@ -1,5 +1,5 @@
 //! Limits on the text of a query. They are checked before the parser sees it, because the parser recurses over its
-//! tree, compiles regular expressions of any size, and panics on a duration that is out of range.
+//! tree, compiles regular expressions of any size, and panics on a duration that is out of range or an escape that is not ASCII.
 
 use regex::{Regex, RegexBuilder};
 
@@ -31,6 +31,9 @@ pub(super) fn check(text: &str) -> Result<()> {
         }
         within(operators, MAX_OPERATORS, "operators and brackets")?;
         within(regexes, MAX_REGEXES, "regular expressions")?;
+        if let Some(escaped) = escapes(token).find(|escaped| !escaped.is_ascii()) {
+            return Err(Error::Invalid(format!("parse error: unknown escape sequence \\{escaped}")));
+        }
         if previous == "~"
             && let Ok(pattern) = promql_parser::util::unquote_string(token)
         {
@@ -96,6 +99,12 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
             }
         }
     })
+}
+
+/// The character after each backslash, if the token is a string that has escapes.
+fn escapes(token: &str) -> impl Iterator<Item = char> {
+    let mut characters = token.strip_prefix(['"', '\'']).unwrap_or_default().chars();
+    std::iter::from_fn(move || characters.find(|c| *c == '\\').and_then(|_| characters.next()))
 }
 
 fn string_length(text: &str, quote: char) -> Option<usize> {

@@ -45,6 +45,7 @@ fn the_text_has_limits() {
         (r#"x{a=~ "\\w{200}"}"#.to_owned(), "size limit"),
         (r#"label_replace(x, "a", "b", "c", "\\w{200}")"#.to_owned(), "size limit"),
         (r#"x{a=~"("}"#.to_owned(), "invalid regular expression \"(\": unclosed group"),
+        (r#"x{a=~"\\ü\é"}"#.to_owned(), r"unknown escape sequence \é"),
         ("x offset 40000y".to_owned(), "out of range"),
         ("exp(NaN)".to_owned(), "expected an instant vector"),
         (String::new(), "no expression"),
