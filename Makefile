@@ -76,6 +76,11 @@ test-hosts: ## Install, serve, lose power and uninstall on each host of docs/ref
 dist: tools ## Build for x86-64 and arm64, and write tarballs, Debian packages, image and chart into dist/
 	@scripts/dist.sh
 
+.PHONY: fuzz
+fuzz: ## Fuzz the parsers for ten minutes a target: TARGET=images, FUZZ_SECONDS=60
+	@scripts/tools.sh build
+	@fuzz/run.sh $(TARGET)
+
 .PHONY: soak
 soak: ## Let everything happen to virtual IPs for a long time: STEPS=3600 (a day and more of it), SEED=7 repeats a run
 	@LITEK8S_SOAK_STEPS=$(or $(STEPS),3600) LITEK8S_SOAK_SEED=$(or $(SEED),random) \

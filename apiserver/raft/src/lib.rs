@@ -3,11 +3,14 @@
 //!
 //! [`Replica`] is the interface for the API server. Below it, `log` and `snapshot` keep files of our own formats on a
 //! [`disk::Disk`], and adapters implement openraft's storage and network traits.
+#![allow(unexpected_cfgs, reason = "`make fuzz` sets `fuzzing`")]
 
 mod config;
 pub mod disk;
 mod error;
 mod followers;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod identity;
 mod latency;
 mod log;
