@@ -185,6 +185,20 @@ async fn a_node_with_another_pod_network_or_name_has_pods_that_answer() -> Resul
     for target in addresses.split(' ').chain([address.as_str()]) {
         await_answer(&cluster, &NODE_2, target, "web-")?;
     }
+    // The pods' first tokens have ended with the deleted Node.
+    within(START_TIMEOUT, "a valid token", || {
+        let token = kubectl.ok(&[
+            "exec",
+            "deployment/web",
+            "--",
+            "cat",
+            "/var/run/secrets/kubernetes.io/serviceaccount/token",
+        ])?;
+        let line = ["create", "--raw", "/apis/authentication.k8s.io/v1/tokenreviews", "-f", "-"];
+        let review = kubectl.run(&line, &json!({"spec": {"token": token}}).to_string())?.success(&line)?;
+        ensure!(review.contains(r#""authenticated":true"#), "it is refused");
+        Ok(())
+    })?;
 
     let line =
         std::fs::read_to_string(format!("/proc/{}/cmdline", lab.process(Role::Agent, &NODE_1)?.running.pid))?;
