@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use cli::{Cli, Command, Policy, Server, Snapshot, Vip};
 use litek8s_apiserver::servers::{self, command, snapshot};
 use litek8s_controllers::inspect;
-use litek8s_daemon::output::Format;
+use litek8s_daemon::output::{Format, indented};
 use litek8s_daemon::serve::Readiness;
 
 type Running = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
@@ -48,9 +48,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints an error in one line.
+/// Prints an error, which may quote objects and files.
 fn fail(error: &anyhow::Error) -> ExitCode {
-    eprintln!("litek8s: {}", litek8s_daemon::message::readable(&format!("{error:#}")));
+    eprintln!("litek8s: {}", indented(&litek8s_daemon::message::readable(&format!("{error:#}")), 2));
     ExitCode::FAILURE
 }
 

@@ -10,6 +10,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use futures::future::BoxFuture;
+use litek8s_daemon::errln;
 use litek8s_daemon::output::{Format, Output, print_json, print_styled, printable};
 use litek8s_promql::parse_duration;
 
@@ -59,7 +60,7 @@ impl QueryCommand {
                 return Ok(print_json(&answer)?);
             }
             for warning in answer["warnings"].as_array().into_iter().flatten() {
-                eprintln!("warning: {}", printable(warning.as_str().unwrap_or_default()));
+                errln!("warning: {}", warning.as_str().unwrap_or_default());
             }
             let terminal = terminal(&self.query);
             let text = match QueryResult::of(&answer)? {
@@ -69,7 +70,7 @@ impl QueryCommand {
                 QueryResult::Vector(all) if !all.is_empty() => table::vector(&all, terminal.unit),
                 QueryResult::Matrix(all) if !all.is_empty() => plot::render(&all, terminal),
                 QueryResult::Vector(_) | QueryResult::Matrix(_) => {
-                    eprintln!(
+                    errln!(
                         "No series match. `litek8s query 'count by (__name__) ({{job!=\"\"}})'` lists all metrics."
                     );
                     String::new()

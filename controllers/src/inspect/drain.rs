@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use litek8s_crds::VipService;
+use litek8s_daemon::output::printable;
 use serde::Serialize;
 
 use crate::vip::{Details, Facts, Memory, decide_with};
@@ -70,10 +71,16 @@ impl fmt::Display for Moves {
             match to {
                 // The explanation begins with both nodes and the drain, and ends with why that node is chosen.
                 Some(to) => match explanation.split_once("; ") {
-                    Some((_, why)) => writeln!(formatter, "  {address} of {service} to {to}: {why}")?,
+                    Some((_, why)) => {
+                        writeln!(formatter, "  {address} of {service} to {to}: {}", printable(why))?
+                    }
                     None => writeln!(formatter, "  {address} of {service} to {to}")?,
                 },
-                None => writeln!(formatter, "  {address} of {service} to no other node: {explanation}")?,
+                None => writeln!(
+                    formatter,
+                    "  {address} of {service} to no other node: {}",
+                    printable(explanation)
+                )?,
             }
         }
         Ok(())

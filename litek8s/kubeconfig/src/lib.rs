@@ -8,6 +8,7 @@ mod target;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use litek8s_daemon::outln;
 
 use entries::Entries;
 pub use file::default_path;
@@ -64,9 +65,9 @@ impl Command {
                 let mut entries = read_source(source)?;
                 server.into_iter().for_each(|url| entries.set_server(url));
                 let is_current = file::edit(&path, |config| entries.add_to(config, &context, activate))?;
-                println!("{} has the context {context}, at {}", path.display(), entries.server());
+                outln!("{} has the context {context}, at {}", path.display(), entries.server());
                 if !is_current {
-                    println!("switch to it with `kubectl config use-context {context}`");
+                    outln!("switch to it with `kubectl config use-context {context}`");
                 }
             }
             Self::Remove(Target { context, kubeconfig }) => {
@@ -76,7 +77,7 @@ impl Command {
                 };
                 let found = remove(&path, &context)?;
                 anyhow::ensure!(found, "{} has no context {context} that litek8s merged", path.display());
-                println!("removed the context {context} from {}", path.display());
+                outln!("removed the context {context} from {}", path.display());
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use litek8s_daemon::outln;
 use serde_json::Value;
 
 use crate::{SOURCES, entries, file};
@@ -18,7 +19,7 @@ pub(crate) fn for_merge(
     }
     let home = home()?;
     if home != default {
-        println!("KUBECONFIG names the server's own file, which stays as it is: unset it to use the context");
+        outln!("KUBECONFIG names the server's own file, which stays as it is: unset it to use the context");
     }
     Ok(home)
 }

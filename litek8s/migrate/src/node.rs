@@ -116,5 +116,9 @@ fn volume(volume: &PersistentVolume) -> Option<Judgement> {
 /// One word for a shell.
 pub(crate) fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-:=+@".contains(letter));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    if is_plain {
+        word.to_owned()
+    } else {
+        format!("'{}'", litek8s_daemon::output::printable(word).replace('\'', r"'\''"))
+    }
 }

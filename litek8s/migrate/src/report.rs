@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use litek8s_daemon::output::{indented, printable};
 use serde::Serialize;
 
 /// What a finding means for the move, the gravest first.
@@ -64,7 +65,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Read {}.", self.sources.join(", "))?;
+        writeln!(f, "Read {}.", printable(&self.sources.join(", ")))?;
         let mut sections = BTreeMap::<Verdict, BTreeMap<&str, Vec<&str>>>::new();
         for Finding { verdict, subject, advice } in &self.findings {
             sections.entry(*verdict).or_default().entry(advice).or_default().push(subject);
@@ -79,12 +80,13 @@ impl fmt::Display for Report {
             };
             writeln!(f, "\n{heading}:")?;
             for (advice, subjects) in by_advice {
-                writeln!(f, "  {}\n      {}", subjects.join("\n  "), advice.replace('\n', "\n      "))?;
+                subjects.into_iter().try_for_each(|subject| writeln!(f, "  {}", printable(subject)))?;
+                writeln!(f, "      {}", indented(advice, 6))?;
             }
         }
         let works: Vec<String> = self.works.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         if !works.is_empty() {
-            writeln!(f, "\nWorks as it is: {}.", works.join(", "))?;
+            writeln!(f, "\nWorks as it is: {}.", printable(&works.join(", ")))?;
         }
         if self.not_needed > 0 {
             writeln!(f, "Not needed, being part of k3s or made by Kubernetes: {}.", self.not_needed)?;
@@ -103,6 +105,14 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_from_objects_forges_no_heading() {
+        let mut report = Report::default();
+        report.add(Finding::new(Verdict::Edit, "a\u{1b}[2J\nCannot move:", "b\r\nCannot move:"));
+        let text = report.to_string();
+        assert!(text.ends_with("\n  a\\u{1b}[2J\\nCannot move:\n      b\\r\n      Cannot move:\n"), "{text}");
+    }
 
     #[test]
     fn an_incomplete_check_does_not_end_like_a_passed_one() {

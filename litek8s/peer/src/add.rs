@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 use litek8s_crds::{Endpoint, MeshPeer, MeshPeerSpec};
+use litek8s_daemon::errln;
 use litek8s_tunnel::KeyPair;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -127,7 +128,7 @@ impl Add {
             match vips::networks(client, server.into_iter().chain(relay).collect()).await {
                 Ok(networks) => configuration.allow(networks),
                 Err(error) => {
-                    eprintln!("the device will reach no VIP unless you add it to AllowedIPs: {error:#}")
+                    errln!("the device will reach no VIP unless you add it to AllowedIPs: {error:#}")
                 }
             }
         }
@@ -141,7 +142,7 @@ impl Add {
             write!(std::io::stderr(), "\n{}", configuration::qr_code(&text)?)?;
         }
         let (name, endpoint) = (&self.name, &configuration.endpoint);
-        eprintln!("added {name}; firewalls and routers must let UDP reach {endpoint}");
+        errln!("added {name}; firewalls and routers must let UDP reach {endpoint}");
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use litek8s_crds::MeshPeer;
+use litek8s_daemon::errln;
 
 /// Names them on standard error. Whoever may not list policies gets no such note.
 pub(crate) async fn report(client: &Client, peer: &MeshPeer) {
@@ -16,7 +17,7 @@ pub(crate) async fn report(client: &Client, peer: &MeshPeer) {
             policies.iter().filter(|policy| sources(policy).any(|source| source == IpNet::from(address)))
         {
             let (namespace, name) = (policy.namespace().unwrap_or_default(), policy.name_any());
-            eprintln!("NetworkPolicy {namespace}/{name} admits whichever peer has {address}");
+            errln!("NetworkPolicy {namespace}/{name} admits whichever peer has {address}");
         }
     }
 }

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{DeleteParams, ListParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_crds::{ExternalPeers, ExternalSessions, MeshPeer, names};
+use litek8s_daemon::outln;
 use tokio::time::Instant;
 
 use crate::policies;
@@ -35,7 +36,7 @@ impl Remove {
             .with_context(|| format!("failed to delete MeshPeer {name}"))?;
         policies::report(client, peer).await;
         if let Some(other) = others.iter().find(|other| other.spec.public_key == peer.spec.public_key) {
-            println!("removed {name}, but MeshPeer {} admits the same key", other.name_any());
+            outln!("removed {name}, but MeshPeer {} admits the same key", other.name_any());
             return Ok(());
         }
         if let Some(status) = peer.status.as_ref().filter(|status| !status.relay.is_empty()) {
@@ -44,7 +45,7 @@ impl Remove {
                 format!("MeshPeer {name} is deleted, but the device may still have access")
             })?;
         }
-        println!("removed {name}");
+        outln!("removed {name}");
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use litek8s_daemon::errln;
 
 pub(crate) async fn networks(client: &Client) -> anyhow::Result<Vec<IpNet>> {
     const UNKNOWN: &str = "failed to find the Service networks: name them with --service-cidr";
@@ -25,7 +26,7 @@ pub(crate) async fn dns(client: &Client) -> anyhow::Result<Vec<IpAddr>> {
         service.context("failed to read the Service kube-system/kube-dns: --no-dns does without it")?;
     let addresses = service.and_then(|service| service.spec?.cluster_ips).unwrap_or_default();
     if addresses.is_empty() {
-        eprintln!("cluster names will not resolve: there is no Service kube-system/kube-dns");
+        errln!("cluster names will not resolve: there is no Service kube-system/kube-dns");
     }
     Ok(addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }

@@ -17,6 +17,7 @@ use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use kube::Client;
 use litek8s_backup::Task;
+use litek8s_daemon::outln;
 use tokio_util::sync::CancellationToken;
 
 use jobs::Jobs;
@@ -89,9 +90,9 @@ async fn check(jobs: &Jobs, read_data: bool) -> Result<()> {
     let task = Task::Check { read_data: read_data.then(|| "100%".to_owned()) };
     jobs.run_anywhere(task, "checking the repository").await?;
     if read_data {
-        println!("the repository and all of its data are intact");
+        outln!("the repository and all of its data are intact");
     } else {
-        println!("the repository's structure is intact; --read-data checks the data too");
+        outln!("the repository's structure is intact; --read-data checks the data too");
     }
     Ok(())
 }

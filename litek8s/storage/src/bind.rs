@@ -12,6 +12,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_cli::is_name;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_daemon::{errln, outln};
 use litek8s_podspec::local_path;
 use litek8s_podspec::local_path::inventory::GENERATION;
 use serde_json::{Value, json};
@@ -144,15 +145,15 @@ impl Import {
         self::node(client, &node).await?;
         match agent::stat(client, &node, &directory.to_string_lossy(), false).await {
             Ok(Some(found)) => ensure!(found.is_directory, "{node} has no directory {directory:?}"),
-            Ok(None) => eprintln!("warning: the agent of {node} is too old to check the directory"),
-            Err(error) => eprintln!("warning: {error:#}; importing it unchecked"),
+            Ok(None) => errln!("warning: the agent of {node} is too old to check the directory"),
+            Err(error) => errln!("warning: {error:#}; importing it unchecked"),
         }
         claim.announce(
             &create(client, json!({"generateName": local_path::IMPORTED_PREFIX}), &node, &directory, &claim)
                 .await?,
         );
         if directory.starts_with(K3S_DIRECTORY) {
-            eprintln!("warning: k3s' uninstall script deletes {K3S_DIRECTORY}, and this volume with it");
+            errln!("warning: k3s' uninstall script deletes {K3S_DIRECTORY}, and this volume with it");
         }
         Ok(())
     }
@@ -219,9 +220,10 @@ impl Claim {
     }
 
     pub(crate) fn announce(&self, volume: &str) {
-        println!(
+        outln!(
             "{volume} is reserved for the claim {}/{}; apply that claim if it does not exist",
-            self.namespace, self.name
+            self.namespace,
+            self.name
         );
     }
 }

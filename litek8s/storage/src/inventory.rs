@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
+use litek8s_daemon::errln;
 use litek8s_podspec::local_path::inventory::Generation;
 use litek8s_podspec::local_path::{self, transfer};
 use serde::Serialize;
@@ -70,7 +71,7 @@ pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
     for (node, answer) in names.into_iter().zip(answers) {
         match answer {
             Ok(directories) => drop(reports.insert(node, directories)),
-            Err(error) => eprintln!("warning: {error:#}"),
+            Err(error) => errln!("warning: {error:#}"),
         }
     }
     from_reports(client, &nodes, reports).await

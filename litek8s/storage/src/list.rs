@@ -2,6 +2,7 @@
 
 use kube::Client;
 use litek8s_client::local_volumes;
+use litek8s_daemon::errln;
 use litek8s_daemon::output::{Format, columns, describe_size};
 
 use crate::inventory::{self, Volume};
@@ -21,7 +22,7 @@ pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()>
     ) {
         Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 403) => {
             let claims = other::read_claims(client).await?;
-            eprintln!(
+            errln!(
                 "warning: these are only the claims of the namespace {}; their nodes and fill need the right \
                      to list all nodes, volumes and claims",
                 client.default_namespace()

@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_daemon::{errln, outln};
 use litek8s_podspec::local_path::transfer::Location;
 
 use crate::bind::Claim;
@@ -84,9 +85,9 @@ impl Move {
                 bail!("{claim} is being moved to {target}: finish that, or give --cancel")
             }
         }
-        println!("{claim} is on {}", volume.location().node);
+        outln!("{claim} is on {}", volume.location().node);
         if let Err(error) = wait_for_cleanup(&mut volume).await {
-            eprintln!("warning: {error:#}");
+            errln!("warning: {error:#}");
         }
         Ok(())
     }
@@ -121,7 +122,7 @@ impl Move {
             (Steps { client, interrupt, claim: &self.claim, target, evict: self.evict }, volume.clone());
         if self.prepare {
             steps.prepare(volume).await?;
-            println!("{} has a copy: run this without --prepare to move the volume", target.node);
+            outln!("{} has a copy: run this without --prepare to move the volume", target.node);
             return Ok(());
         }
         if volume.target().is_none() {
@@ -129,7 +130,7 @@ impl Move {
         }
         steps.run(volume).await?;
         if !before.is_provisioned() {
-            println!("the imported directory {} stays, and gets no more writes", before.location());
+            outln!("the imported directory {} stays, and gets no more writes", before.location());
         }
         Ok(())
     }
@@ -182,9 +183,7 @@ async fn cancel(client: &Client, volume: &mut Volume) -> Result<()> {
     let is_redundant =
         matches!(exists(client, source).await, Ok(true)) || matches!(exists(client, target).await, Ok(false));
     if !is_redundant {
-        eprintln!(
-            "warning: failed to find {source}, keeping any copy at {target}: see `litek8s volume list`"
-        );
+        errln!("warning: failed to find {source}, keeping any copy at {target}: see `litek8s volume list`");
     }
     let obsolete = is_redundant.then(|| target.to_string());
     volume.cancel(obsolete).await

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector, Source, transport};
 use litek8s_crds::VipPlacement;
-use litek8s_daemon::output::Format;
+use litek8s_daemon::output::{Format, printable};
 use litek8s_kernel::{Kernel, Netns, TableWriter};
 use litek8s_plan::{Observed, PORTS_TABLE, compile_with};
 use serde::Serialize;
@@ -75,7 +75,7 @@ impl Problem {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Problem { vip, reason, message } in &self.problems {
-            writeln!(f, "# {vip}: {reason}: {message}")?;
+            writeln!(f, "# {vip}: {reason}: {}", printable(message))?;
         }
         for change in self.changes.iter().chain(&self.port_filter_changes) {
             writeln!(f, "{change}")?;

@@ -243,16 +243,16 @@ impl fmt::Display for Answer {
                 from.name, from.address, to.name, to.address
             )?;
             for (direction, decision) in [("egress: ", egress), ("ingress:", ingress)] {
-                writeln!(f, "  {direction} {}", decision.why)?;
+                writeln!(f, "  {direction} {}", printable(&decision.why))?;
                 if let Some(why) = &decision.would_drop {
-                    writeln!(f, "  audit:   would be {why}")?;
+                    writeln!(f, "  audit:   would be {}", printable(why))?;
                 }
             }
             if let Some(Source { address, why }) = source {
-                writeln!(f, "  source:  {address}, because {why}")?;
+                writeln!(f, "  source:  {address}, because {}", printable(why))?;
             }
             writeln!(f, "  path:    {}", printable(path))?;
         }
-        self.notes.iter().try_for_each(|note| writeln!(f, "note: {note}"))
+        self.notes.iter().try_for_each(|note| writeln!(f, "note: {}", printable(note)))
     }
 }

@@ -10,6 +10,7 @@ use kube::{Api, Client, ResourceExt};
 use litek8s_backup::{JOBS_PATH, Job, Outcome, Repository, Status, Task};
 use litek8s_client::Selector;
 use litek8s_crds::backup::{BackupConfig, NAME, SECRET_NAMESPACE};
+use litek8s_daemon::errln;
 use litek8s_podspec::local_path::DIRECTORY;
 use litek8s_podspec::peer::{GRANT_PATH, Grant, Purpose, Ticket};
 use tokio::time::{Instant, sleep, timeout};
@@ -40,7 +41,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T>>>(request: impl Fn() -
         match timeout(SILENCE_TIMEOUT, request()).await.context("no answer")? {
             Err(error) if Instant::now() < deadline => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    eprintln!("warning: {error:#}; retrying for {} s", SILENCE_TIMEOUT.as_secs());
+                    errln!("warning: {error:#}; retrying for {} s", SILENCE_TIMEOUT.as_secs());
                 }
                 sleep(RETRY_INTERVAL).await;
             }
@@ -84,7 +85,7 @@ impl Running {
     pub(super) async fn cancel(&self) {
         let Some(handle) = self.replace(None) else { return };
         if !matches!(timeout(CANCEL_TIMEOUT, handle.request("/cancel", Vec::new())).await, Ok(Ok(_))) {
-            eprintln!("warning: failed to cancel the job on {}, which goes on", handle.node);
+            errln!("warning: failed to cancel the job on {}, which goes on", handle.node);
         }
     }
 }
@@ -190,7 +191,7 @@ impl Jobs {
         for name in names {
             match self.find(&name, "probe").await {
                 Ok(_) => return Ok(name),
-                Err(error) => eprintln!("warning: failed to use {name}: {error:#}"),
+                Err(error) => errln!("warning: failed to use {name}: {error:#}"),
             }
         }
         bail!("no node can open the repository: see `litek8s doctor`")

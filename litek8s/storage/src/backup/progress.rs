@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use litek8s_backup::Phase;
+use litek8s_daemon::errln;
 use litek8s_daemon::output::{describe_size, printable};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,7 +25,7 @@ impl Meter {
             // Without wrapping (DECAWM), or a long line could not be overwritten.
             eprint!("\x1b[K\x1b[?7l{line}\x1b[?7h\r");
         } else if self.logged.elapsed() >= LOG_INTERVAL {
-            eprintln!("{line}");
+            errln!("{line}");
             self.logged = Instant::now();
         }
     }

@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use litek8s_client::local_volumes::UNMEASURED_PATH;
-use litek8s_daemon::output::printable;
+use litek8s_daemon::{errln, outln};
 
 use super::catalog::{Catalog, Choice, describe, is_same_moment};
 use super::jobs::Jobs;
@@ -65,7 +65,7 @@ impl Restore {
         self.replacement(jobs, &targets).check_other_claims(&all).await?;
         self.apply(jobs, &catalog, &all, &targets).await?;
         if targets.iter().filter(|target| target.bound.is_some()).count() > 1 {
-            println!(
+            outln!(
                 "Stop an application before you rebind several of its claims, or it may start between two commands."
             );
         }
@@ -78,7 +78,7 @@ impl Restore {
         let lost = missing::find(&jobs.client, &all, self.from.as_deref()).await?;
         if lost.is_empty() {
             let scope = self.from.as_ref().map(|node| format!(" of a node {node:?}")).unwrap_or_default();
-            println!("no claim{scope} is missing its data");
+            outln!("no claim{scope} is missing its data");
             return Ok(());
         }
         let catalog = Catalog::read(jobs).await?;
@@ -154,7 +154,7 @@ impl Restore {
                 target.reserve(&jobs.client, all).await?;
                 continue;
             };
-            println!("{claim} has {} at {}", describe(backup), target.location());
+            outln!("{claim} has {} at {}", describe(backup), target.location());
             if !self.missing {
                 bound.print_way_back(all.iter().find(|it| bound.is(it)).map_or(Data::Unknown, |it| it.data));
             }
@@ -164,7 +164,7 @@ impl Restore {
 }
 
 fn report(error: &anyhow::Error) {
-    eprintln!("error: {}", printable(&format!("{error:#}")));
+    errln!("error: {error:#}");
 }
 
 fn warn_of_companions(catalog: &Catalog, targets: &[Target<'_>]) {
@@ -175,7 +175,7 @@ fn warn_of_companions(catalog: &Catalog, targets: &[Target<'_>]) {
     {
         if let Some(Target { claim, .. }) = targets.iter().find(|target| is_same_moment(target.backup, other))
         {
-            eprintln!(
+            errln!(
                 "warning: {} shared a pod with {claim}, and stays as it is: name both to restore them from one moment",
                 other.tags.claim
             );

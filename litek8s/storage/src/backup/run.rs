@@ -9,7 +9,8 @@ use kube::{Api, Client, ResourceExt};
 use litek8s_crds::backup::{
     ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, NAME, READY, Task,
 };
-use litek8s_daemon::output::{describe_size, printable};
+use litek8s_daemon::output::describe_size;
+use litek8s_daemon::{errln, outln};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -99,15 +100,15 @@ fn report(status: &BackupConfigStatus, claims: &[String]) -> Result<()> {
     let mut failed = 0;
     for (label, task) in &tasks {
         match outcome(*task) {
-            Ok(text) => println!("{label}: {text}"),
+            Ok(text) => outln!("{label}: {text}"),
             Err(error) => {
-                eprintln!("{label}: {}", printable(&error.to_string()));
+                errln!("{label}: {error}");
                 failed += 1;
             }
         }
     }
     if let Some(failure) = &status.maintenance.failure {
-        eprintln!("warning: failed to maintain the repository: {}", printable(&failure.message));
+        errln!("warning: failed to maintain the repository: {}", failure.message);
     }
     ensure!(failed == 0, "{failed} of {} backups failed", tasks.len());
     Ok(())

@@ -13,6 +13,7 @@ use litek8s_backup::repository::PASSWORD;
 use litek8s_backup::snapshot::SERVER_PATH;
 use litek8s_backup::{Repository, Snapshot};
 use litek8s_cluster::snapshot::{self, lost::Lost};
+use litek8s_daemon::errln;
 use litek8s_daemon::files::{self, Draft};
 use litek8s_daemon::{mounts, text};
 use litek8s_restic::Restic;
@@ -89,7 +90,7 @@ impl RestoreServer {
 fn download(restic: &Restic, choice: &Choice, directory: &Path) -> Result<Draft> {
     let catalog = Catalog::new(restic.snapshots()?, None);
     let backup = choose(&catalog, choice)?;
-    eprintln!("the server gets {}", describe(backup));
+    errln!("the server gets {}", describe(backup));
     let draft = files::private_directory(directory)
         .and_then(|()| Draft::create(&directory.join("backup.snap"), files::PRIVATE_FILE))
         .with_context(|| format!("failed to write to {}", directory.display()))?;

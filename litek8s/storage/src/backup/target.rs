@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Client, ResourceExt};
 use litek8s_backup::{Failure, Reason, Snapshot, Task};
-use litek8s_daemon::output::printable;
+use litek8s_daemon::errln;
 use litek8s_podspec::local_path::inventory::GENERATION;
 use litek8s_podspec::local_path::transfer::Location;
 use litek8s_podspec::local_path::{self, CREATED, IMPORTED_PREFIX};
@@ -110,7 +110,7 @@ impl<'a> Target<'a> {
     /// Has the node unpack the backup. No pod and no object is touched.
     pub(super) async fn unpack(&self, jobs: &Jobs) -> Result<()> {
         let Self { claim, backup, volume, node, entry, generation, .. } = self;
-        eprintln!("{claim}: unpacking {} on {node}", describe(backup));
+        errln!("{claim}: unpacking {} on {node}", describe(backup));
         let mut task = litek8s_backup::Restore::default();
         (task.snapshot, task.source) = (backup.id.clone(), backup.path());
         (task.volume, task.entry, task.generation) = (volume.clone(), entry.clone(), *generation);
@@ -132,7 +132,7 @@ impl<'a> Target<'a> {
                 };
                 bail!("{claim} is unchanged: failed to unpack its backup on {node}: {error:#}{advice}");
             }
-            eprintln!("warning: {}; retrying", printable(&error.to_string()));
+            errln!("warning: {error}; retrying");
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }

@@ -3,7 +3,8 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use litek8s_daemon::output::describe_size;
+use litek8s_daemon::errln;
+use litek8s_daemon::output::{describe_size, printable};
 use litek8s_podspec::local_path::transfer::{Progress, PullStatus, Step};
 
 /// Between two lines of progress, unless they go to a terminal.
@@ -49,16 +50,16 @@ impl Meter {
     pub(super) fn note(&mut self, text: String) {
         if text != self.last_note {
             self.end_line();
-            eprintln!("{text}");
+            errln!("{text}");
             self.last_note = text;
         }
     }
 
     fn print(&mut self, text: &str, is_final: bool) {
         if std::io::stderr().is_terminal() {
-            eprint!("\r{text}\x1b[K");
+            eprint!("\r{}\x1b[K", printable(text));
         } else if is_final || self.shown.is_none_or(|shown| shown.elapsed() >= LOG_INTERVAL) {
-            eprintln!("{text}");
+            errln!("{text}");
         } else {
             return;
         }

@@ -4,6 +4,7 @@ use anyhow::{Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use kube::api::{EvictParams, ListParams, PostParams};
 use kube::{Api, Client, ResourceExt};
+use litek8s_daemon::errln;
 use litek8s_podspec::{claim_name, is_terminal, matches_node, untolerated};
 
 use crate::bind::Claim;
@@ -54,7 +55,7 @@ pub(super) async fn evict(client: &Client, claim: &Claim) -> Result<()> {
     let api = Api::namespaced(client.clone(), &claim.namespace);
     for pod in users(&api, claim).await? {
         evict_one(&api, &pod, false).await?;
-        eprintln!("evicted the pod {}", pod.name_any());
+        errln!("evicted the pod {}", pod.name_any());
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_daemon::{errln, outln};
 use litek8s_podspec::local_path::transfer::Location;
 
 use super::pods;
@@ -64,12 +65,12 @@ impl Rebind {
         if let Err(error) = switched {
             return Err(super::undo(client, &mut volume, &claim, error).await);
         }
-        println!("{claim} is at {target}");
+        outln!("{claim} is at {target}");
         if is_elsewhere {
-            println!("nothing was deleted at {}", before.location());
+            outln!("nothing was deleted at {}", before.location());
         }
         if before.is_provisioned() && !volume.is_provisioned() {
-            println!("the volume's policy is now Retain: this directory is never deleted");
+            outln!("the volume's policy is now Retain: this directory is never deleted");
         }
         Ok(())
     }
@@ -108,12 +109,10 @@ async fn check(
     let listed = on_node.iter().find(|it| it.path == path);
     if let Some(copy) = listed.filter(|it| matches!(it.data, Data::Present | Data::Trash)) {
         if copy.data == Data::Trash && copy.name != volume.name {
-            eprintln!("warning: {target} stays in the trash, and can expire, until a pod mounts the claim");
+            errln!("warning: {target} stays in the trash, and can expire, until a pod mounts the claim");
         }
         if copy.superseded {
-            eprintln!(
-                "warning: {target} is an older copy, without what was written after the volume left it"
-            );
+            errln!("warning: {target} is an older copy, without what was written after the volume left it");
         }
         return Ok(());
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client, ResourceExt};
+use litek8s_daemon::outln;
 use litek8s_podspec::claim_name;
 use litek8s_podspec::local_path::transfer::Location;
 
@@ -64,8 +65,8 @@ impl Bound {
         let (claim, Location { node, path, .. }) = (&self.claim, self.location());
         let command = format!("`litek8s volume rebind {claim} --node {node} --directory {path} --evict`");
         match data {
-            Data::Present => println!("its former directory is kept: {command} returns to it"),
-            Data::Unknown => println!(
+            Data::Present => outln!("its former directory is kept: {command} returns to it"),
+            Data::Unknown => outln!(
                 "{node} does not answer, and pods may wait for their predecessors there: once that machine is off, \
                  `kubectl delete node {node} --ignore-not-found`. If it comes back, {command} returns to its data"
             ),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail, ensure};
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
+use litek8s_daemon::errln;
 use litek8s_podspec::local_path::transfer::{Location, RENEW_TIMEOUT, Step};
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +41,7 @@ impl Steps<'_> {
         let mut direct = match Direct::connect(self.client, self.claim, volume, self.target).await? {
             Ok(direct) => Some(direct),
             Err(obstacle) => {
-                eprintln!(
+                errln!(
                     "warning: the files pass through the server and this command, and the claim's pods wait for the \
                      whole copy: {obstacle}"
                 );
@@ -132,7 +133,7 @@ impl Steps<'_> {
                     pods::check_ending(self.client, self.claim).await?;
                     let cause = error.root_cause().to_string();
                     if cause != reported {
-                        eprintln!("waiting: {cause}");
+                        errln!("waiting: {cause}");
                     }
                     reported = cause;
                 }
