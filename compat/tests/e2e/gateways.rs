@@ -286,6 +286,37 @@ async fn a_refusal_says_where_and_why() -> Result<()> {
     place.cluster.run(&node, &["ip", "link", "del", "br9"])?;
     place.await_nodes("edge", "3/3")?;
     ensure!(place.cluster.run(&node, &["ip", "rule"])?.contains("to 172.30.0.0/16 fwmark 0/0x7f lookup 200"));
+    only_the_address_of_a_node_is_exempt(place).await
+}
+
+async fn only_the_address_of_a_node_is_exempt(mut place: Place) -> Result<()> {
+    let node_at = |place: &Place, address: &str| {
+        let status =
+            json!({"status": {"addresses": [{"type": "InternalIP", "address": address}]}}).to_string();
+        place.cluster.kubectl.ok(&[
+            "patch",
+            "node",
+            "far",
+            "--subresource=status",
+            "--type=merge",
+            "-p",
+            &status,
+        ])
+    };
+    let far = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "far"}});
+    place.cluster.kubectl.apply(&list(&[far, gateway("edge", "198.51.100.0/24")]))?;
+    place.await_refused()?;
+    node_at(&place, "198.51.100.1")?;
+    place.await_seen(&place.client_address)?;
+    node_at(&place, "198.51.100.9")?;
+    place.await_refused()?;
+    eventually("the status to name the address", || {
+        let found = place.cluster.kubectl.json(&["get", "vipgateway", "edge"])?;
+        ensure!(condition(&found, "Ready").to_string().contains("198.51.100.9 of Node far"), "{found}");
+        Ok(())
+    })?;
+    let pod = place.add_pod(1, "edge-1").await?;
+    place.await_seen(&pod)?;
     place.cluster.passed()
 }
 

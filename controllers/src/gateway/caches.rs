@@ -1,5 +1,7 @@
 //! What the gateway controller watches, and which changes wake it.
 
+use std::net::IpAddr;
+
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
@@ -29,12 +31,13 @@ impl Caches {
         let trigger = Trigger::default();
         let (for_agents, for_nodes) = (trigger.clone(), trigger.clone());
         let labelled = Selector::all().labels(&format!("{}={}", names::LABEL_GATEWAY, names::ENABLED));
+        let read = |node: &Node| (Outage::of_node(node), internal_addresses(node));
         Self {
             gateways: watches.subscribe(Selector::all(), trigger.on_change()),
             pods: watches.subscribe(labelled, trigger.on_change()),
             nodes: watches.subscribe::<Node>(Selector::all(), move |change| match change {
                 Change::Relisting => {}
-                Change::Applied { old, new } if old.map(Outage::of_node) == Some(Outage::of_node(new)) => {}
+                Change::Applied { old, new } if old.map(read) == Some(read(new)) => {}
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_nodes.fire(),
             }),
             namespaces: watches.subscribe(Selector::all(), trigger.on_change()),
@@ -71,6 +74,7 @@ impl Caches {
             routes: self.routes.all(),
             says: self.agents.cache.all().iter().filter_map(|lease| report(lease)).collect(),
             nodes: self.nodes.all().iter().map(|node| node.name_any()).collect(),
+            node_addresses: self.nodes.all().iter().flat_map(|node| internal_addresses(node)).collect(),
             // No route waits for these: the role of an earlier release's chart may not list them.
             namespaces: (self.namespaces.is_synced())
                 .then(|| self.namespaces.all().iter().map(|one| one.name_any()).collect()),
@@ -86,4 +90,10 @@ fn report(lease: &Lease) -> Option<(String, String)> {
     let node = lease.name_any().strip_prefix(names::AGENT_LEASE_PREFIX)?.to_owned();
     let text = lease.annotations().get(names::ANNOTATION_GATEWAYS).cloned();
     Some((node, text.unwrap_or_default()))
+}
+
+fn internal_addresses(node: &Node) -> Vec<(IpAddr, String)> {
+    let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let internal = all.filter(|one| one.type_ == "InternalIP");
+    internal.filter_map(|one| Some((one.address.parse().ok()?, node.name_any()))).collect()
 }

@@ -1,6 +1,7 @@
 //! What holds for the clients of a gateway, from the agents' reports. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use litek8s_crds::extended::{ClientsOnNode, GatewayOnNode, VipGatewaySpec};
 
@@ -16,6 +17,8 @@ pub(super) struct Details {
     pub(super) reports: BTreeMap<String, BTreeMap<String, GatewayOnNode>>,
     /// The pods whose condition `Ready` is False, as `namespace/name`.
     pub(super) unready: BTreeSet<String>,
+    /// The `InternalIP`s, each with its Node.
+    pub(super) node_addresses: BTreeSet<(IpAddr, String)>,
     /// Those that exist; `None` until they are listed.
     pub(super) namespaces: Option<BTreeSet<String>>,
     /// Present if some node's pod network forwards past all gateways.

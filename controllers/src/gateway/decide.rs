@@ -77,6 +77,9 @@ pub(super) fn decide_with(
         } else if let Some(unready) = unready(&pods.leading, details).filter(|_| report.ready.good) {
             report.ready = unready;
         }
+        if let Some(terms) = judged.as_ref().ok().filter(|terms| report.accepted.good && !terms.has_clients) {
+            report.ready.message += &exempt_nodes(terms, details);
+        }
         if let Some(degraded) = details.degraded(facts, gateway).filter(|_| !report.degraded.good) {
             report.degraded = degraded;
         }
@@ -298,7 +301,7 @@ fn report(
         (true, 0) if says().next().is_none() && !facts.agents.is_empty() => {
             Verdict::new(false, PENDING, "no node has said yet whether it applies it")
         }
-        (true, 0) => Verdict::new(false, "NoPod", no_pod(&pods.waiting)),
+        (true, 0) => Verdict::new(false, "NoPod", no_pod(&pods.waiting, !refused.is_empty())),
         (true, 1) => Verdict::new(true, "PodsReady", "1 pod leads there"),
         (true, pods) => Verdict::new(true, "PodsReady", format!("{pods} pods lead there")),
     };
@@ -342,9 +345,17 @@ fn unready(pods: &[Leading<'_>], details: &Details) -> Option<Verdict> {
         .then(|| Verdict::new(false, "NoReadyPod", message))
 }
 
+/// The end of the message of `Ready`, if nodes have addresses in the destination.
+fn exempt_nodes(terms: &Terms, details: &Details) -> String {
+    let inside = details.node_addresses.iter().filter(|(address, _)| terms.destination.contains(address));
+    let named = Vec::from_iter(inside.map(|(address, node)| format!("{address} of Node {node}")));
+    if named.is_empty() { String::new() } else { format!("; reached without the gateway: {}", few(&named)) }
+}
+
 /// The message of a gateway without a pod that carries its traffic.
-fn no_pod(waiting: &[Leading<'_>]) -> String {
-    let closed = "its destination is unreachable on every node";
+fn no_pod(waiting: &[Leading<'_>], is_refused_somewhere: bool) -> String {
+    let nodes = if is_refused_somewhere { "the nodes that apply it" } else { "every node" };
+    let closed = format!("its destination is unreachable on {nodes}");
     match waiting {
         [] => format!("no running pod leads there: {closed}"),
         [first, ..] => format!(

@@ -1,6 +1,7 @@
 //! Converts API objects into the facts that a gateway decision is based on. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -23,6 +24,7 @@ pub(crate) struct Objects {
     pub(crate) routes: Vec<Arc<VipRoute>>,
     pub(crate) says: BTreeMap<String, String>,
     pub(crate) nodes: Vec<String>,
+    pub(crate) node_addresses: BTreeSet<(IpAddr, String)>,
     pub(crate) namespaces: Option<BTreeSet<String>>,
     pub(crate) leases: Vec<LeaseFact>,
     pub(crate) outages: Outages,
@@ -64,6 +66,7 @@ pub(super) fn details(objects: &Objects) -> Details {
         unready: unready
             .map(|pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any()))
             .collect(),
+        node_addresses: objects.node_addresses.clone(),
         namespaces: objects.namespaces.clone(),
         bypassed: Bypasses::of(&objects.leases).verdict(|node| objects.nodes.iter().any(|one| one == node)),
         specs: objects.gateways.iter().map(|gateway| (gateway.name_any(), gateway.spec.clone())).collect(),

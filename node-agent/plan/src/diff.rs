@@ -94,10 +94,10 @@ fn make_way(ops: &mut Vec<Op>, desired: &Desired, observed: &Observed, stale: &S
     };
     ops.extend(early.into_iter().map(|rule| Op::DeleteRule(*rule)));
     delete_routes(ops, false);
-    // The rules that keep a gateway pod's own packets from being routed back to it must exist before the gateway's
-    // rule.
+    // The rules that keep a gateway pod's own packets from being routed back to it, and those of exempt addresses, must
+    // exist before the gateway's rule.
     let (guards, rules): (Vec<Rule>, Vec<Rule>) =
-        new_rules(desired, observed, true).partition(|rule| rule.from.is_some());
+        new_rules(desired, observed, true).partition(Rule::is_exemption);
     let tables = gateway_tables(desired);
     ops.extend(guards.into_iter().map(Op::AddRule));
     let wanted =

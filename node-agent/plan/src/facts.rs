@@ -27,7 +27,7 @@ pub struct Facts {
     /// All gateways of the cluster.
     #[serde(default)]
     pub gateways: Vec<Gateway>,
-    /// The addresses at which the agent reaches the API server. No gateway may have them in its destination.
+    /// The addresses at which the agent reaches the API server. They are exempt from gateways.
     #[serde(default)]
     pub api_servers: BTreeSet<IpAddr>,
     /// The kernel's current next hop for each gateway pod, or the reason why there is none.

@@ -137,7 +137,7 @@ pub(crate) fn question(facts: &Facts, observed: &Observed) -> Question {
         let used = gateway.pods.iter().filter(|pod| pod.local || !local);
         used.map(|pod| pod.address).collect::<Vec<_>>()
     };
-    let ours = || observed.rules.iter().filter(|rule| rule.from.is_none());
+    let ours = || observed.rules.iter().filter(|rule| !rule.is_exemption());
     let marks = ours().map(|rule| rule.mark).chain(facts.vips.iter().map(|vip| vip.mark)).collect();
     Question {
         pods: facts.gateways.iter().flat_map(used).collect(),
@@ -213,7 +213,8 @@ pub(crate) fn of_op<'a>(op: &Op, gateways: &'a [Gateway]) -> Option<(&'a str, bo
             let by_rule = |gateway: &&Gateway| {
                 leads(gateway, to) && (gateway.table == rule.table || rule.from.is_some())
             };
-            (gateways.iter().find(by_rule), false)
+            let exempts = |gateway: &&Gateway| rule.is_exemption() && gateway.destination.contains(&to);
+            (gateways.iter().find(by_rule).or_else(|| gateways.iter().find(exempts)), false)
         }
         Op::AddAllowedIp(key, _) | Op::RemoveAllowedIp(key, _) => {
             // Of several gateways with the same destination, the one whose rule comes first.

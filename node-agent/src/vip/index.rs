@@ -383,11 +383,18 @@ impl Index {
                 config.cluster_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
         }
         facts.cluster_networks.extend(self.other_cluster_networks(&facts.cluster_networks));
-        let others = self.nodes.iter().flatten().flat_map(|(_, node)| &node.addresses).copied();
+        facts.guarded = self.guarded(self.is_default_balancer()).collect();
+        // A node's address is not guarded, and kube-apiserver lets another node report that of a pod here.
+        let own_pods =
+            self.nodes.iter().filter_map(|nodes| nodes.get(&self.node)).flat_map(|own| &own.pod_networks);
+        let is_of_pod =
+            &|ip: &IpAddr| facts.guarded.contains(ip) || own_pods.clone().any(|pods| pods.contains(ip));
+        let others = self.nodes.iter().flatten().flat_map(|(name, node)| {
+            node.addresses.iter().copied().filter(move |ip| *name == self.node || !is_of_pod(ip))
+        });
         let nodes: BTreeSet<IpAddr> = others.chain(self.own.iter().copied()).collect();
         facts.node_addresses = nodes.into_iter().collect();
         facts.gateways = self.gateways().0;
-        facts.guarded = self.guarded(self.is_default_balancer()).collect();
         facts.api_servers.clone_from(&self.api_servers);
         for (key, address) in self.addresses() {
             let network = &address.spec.network;

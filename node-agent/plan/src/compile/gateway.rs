@@ -1,6 +1,9 @@
 //! Places the VipGateways on this node. A gateway is refused with a reason, or it gets a rule that leads to its table,
 //! an "unreachable" fallback in that table, and one route over all of its reachable pods. Without a reachable pod only
 //! the fallback is left, and packets to the destination are rejected.
+//!
+//! What other machines say never refuses a gateway, because that would open all of its destination. Their addresses in it
+//! are exempt one by one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,12 +31,12 @@ pub enum Refusal {
     ClusterNetwork(IpNet),
     /// The destination overlaps a network that this interface has an address in.
     Interface(String, IpNet),
-    /// The destination contains the address of a node.
+    /// The destination contains the address of a node. No plan has this refusal: the address is exempt.
     Node(IpAddr),
-    /// The destination contains the API server: the agent would cut off its own connection.
+    /// The destination contains the API server. No plan has this refusal: the address is exempt.
     ApiServer(IpAddr),
-    /// The destination contains the endpoint of a peer of this WireGuard interface. The tunnel's own packets would be
-    /// routed to the gateway pods, possibly through the tunnel itself.
+    /// The destination contains the endpoint of a peer of this WireGuard interface. No plan has this refusal: the
+    /// address is exempt.
     Endpoint(String, IpAddr),
     /// The route table is reserved by the kernel.
     ReservedTable(u32),
@@ -112,10 +115,6 @@ fn judge(plan: &Plan, facts: &Facts, gateway: &Gateway, accepted: &[Accepted<'_>
         unmarked.into_iter().find(|network| overlaps(network)).map(Refusal::LinkLocal),
         facts.cluster_networks.iter().find(|network| overlaps(network)).map(|n| Refusal::ClusterNetwork(*n)),
         local_network(plan, facts, overlaps),
-        facts.node_addresses.iter().find(|address| destination.contains(*address)).map(|a| Refusal::Node(*a)),
-        facts.api_servers.iter().find(|a| gateway.destination.contains(*a)).map(|a| Refusal::ApiServer(*a)),
-        tunnels::endpoint(facts, destination)
-            .map(|(name, address)| Refusal::Endpoint(name.to_owned(), address)),
         RESERVED_TABLES.contains(&gateway.table).then_some(Refusal::ReservedTable(gateway.table)),
         accepted
             .iter()
@@ -149,6 +148,24 @@ fn local_network(plan: &Plan, facts: &Facts, overlaps: impl Fn(&IpNet) -> bool) 
     found.map(|(name, network)| Refusal::Interface(name.clone(), *network))
 }
 
+/// The addresses without which this node would be cut off: nodes, API servers, and the endpoints of WireGuard peers.
+fn exempt(facts: &Facts) -> impl Iterator<Item = IpAddr> {
+    let peers = facts.tunnels.values().flat_map(|tunnel| tunnel.peers.values());
+    facts
+        .node_addresses
+        .iter()
+        .chain(&facts.api_servers)
+        .copied()
+        .chain(peers.filter_map(|peer| peer.endpoint))
+}
+
+impl Rule {
+    /// Whether it keeps some packets away from a gateway: those of the gateway's own pod, or those to an exempt address.
+    pub fn is_exemption(&self) -> bool {
+        self.mark == 0 && self.table == MAIN_TABLE
+    }
+}
+
 fn apply(plan: &mut Plan, facts: &Facts, gateway: &Gateway, destination: IpNet) -> GatewayStanding {
     let family = Family::of(destination.addr());
     let rule = |priority, from, table| Rule {
@@ -163,6 +180,11 @@ fn apply(plan: &mut Plan, facts: &Facts, gateway: &Gateway, destination: IpNet) 
     let key = |metric| RouteKey { table: gateway.table, destination, metric };
     plan.desired.rules.insert(rule(gateway.priority, None, gateway.table));
     plan.desired.routes.insert(key(FALLBACK_METRIC), Route::Unreachable);
+    for address in exempt(facts).filter(|address| destination.contains(address)) {
+        plan.desired
+            .rules
+            .insert(Rule { to: Some(address.into()), ..rule(gateway.priority - 1, None, MAIN_TABLE) });
+    }
 
     // A node that runs gateway pods itself only uses those. Otherwise two such nodes could send a packet back and
     // forth.

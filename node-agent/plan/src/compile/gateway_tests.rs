@@ -98,8 +98,6 @@ fn each_conflict_refuses_the_gateway_and_is_named() {
         ("10.244.7.0/24", 200, 100, "overlaps clusterCIDR 10.244.0.0/16"),
         ("192.0.2.128/25", 200, 100, "overlaps eth0 192.0.2.2/24"),
         ("192.0.0.0/8", 200, 100, "overlaps eth0 192.0.2.2/24"),
-        ("198.51.100.0/25", 200, 100, "overlaps node address 198.51.100.3"),
-        ("198.51.100.128/25", 200, 100, "overlaps the API server 198.51.100.250"),
         ("fe80::/64", 200, 100, "overlaps fe80::/10, where neighbours find each other"),
         ("fd00::/8", 200, 100, "overlaps clusterCIDR fd42::/56"),
         ("172.30.0.0/16", 254, 100, "route table 254 is the kernel's own"),
@@ -113,6 +111,18 @@ fn each_conflict_refuses_the_gateway_and_is_named() {
     }
     let plan = compile(&facts(vec![gateway("g", "172.30.0.0/16", 200, 32_765)]));
     assert_eq!(refusal(&plan, "g"), "", "the last priority before the main table is applied");
+}
+
+#[test]
+fn nodes_and_servers_in_the_destination_are_exempt_and_the_rest_stays_closed() {
+    let facts = facts(vec![gateway("g", "198.51.100.0/24", 200, 100)]);
+    let mut plan = compile(&facts).desired;
+    let (exempt, rest): (BTreeSet<_>, _) = plan.rules.iter().copied().partition(crate::Rule::is_exemption);
+    let exempt = Vec::from_iter(exempt.iter().map(|rule| format!("{}: {}", rule.priority, rule.to.unwrap())));
+    assert_eq!(exempt, ["99: 198.51.100.3/32", "99: 198.51.100.250/32"]);
+    plan.rules = rest;
+    let alone = compile(&Facts { node_addresses: Vec::new(), api_servers: BTreeSet::new(), ..facts }).desired;
+    assert_eq!((plan.rules.len(), plan.rules, plan.routes), (1, alone.rules, alone.routes));
 }
 
 #[test]

@@ -164,13 +164,13 @@ fn of_two_gateways_to_one_destination_the_one_that_packets_take_has_its_peer() {
 }
 
 #[test]
-fn a_destination_with_the_tunnels_own_endpoint_is_refused() {
+fn the_tunnels_own_endpoint_is_exempt_from_a_gateway() {
     let mut around = gateway("g", 200, 100, &["10.42.2.5"]);
     around.destination = "198.51.100.0/25".parse().unwrap();
     let plan = compile(&facts(vec![around]));
-    let refused = plan.gateways["g"].refused.as_ref().map(ToString::to_string);
-    assert_eq!(refused.as_deref(), Some("overlaps the endpoint 198.51.100.2 of a peer of wg0"));
-    assert!(plan.desired.rules.is_empty() && plan.desired.allowed_ips.is_empty());
+    assert_eq!((&plan.gateways["g"].refused, plan.gateways["g"].pods), (&None, 1));
+    let endpoint = "198.51.100.2/32".parse().ok();
+    assert!(plan.desired.rules.iter().any(|rule| rule.is_exemption() && rule.to == endpoint));
 }
 
 #[test]

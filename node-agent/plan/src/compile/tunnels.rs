@@ -4,17 +4,11 @@
 //! Allowed IPs that the interface's owner set are never moved.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use ipnet::IpNet;
 
 use super::{Plan, gateway};
 use crate::{AllowedIp, Facts, GatewayPod, NextHop, PeerKey, Tunnel};
-
-/// The first peer endpoint that lies inside the destination, with the interface of that peer.
-pub(super) fn endpoint(facts: &Facts, destination: IpNet) -> Option<(&str, IpAddr)> {
-    facts.tunnels.iter().find_map(|(name, tunnel)| Some((name.as_str(), tunnel.endpoint_in(destination)?)))
-}
 
 /// A pod behind a peer, and the route to it.
 struct Behind<'a> {

@@ -152,6 +152,10 @@ fn the_addresses_of_all_nodes_are_known() {
     index.node(Change::Delete(node("n2", "192.0.2.2")));
     let left = ["192.0.2.1", "fd00::1"].map(|text| text.parse::<IpAddr>().unwrap());
     assert_eq!(index.facts().0.node_addresses, left);
+
+    let own = Seen { pod_networks: vec!["10.42.1.0/24".parse().unwrap()], ..node(&index.node, "192.0.2.1") };
+    index.node(Change::Reset(vec![own, node("n2", "10.42.1.5")]));
+    assert_eq!(index.facts().0.node_addresses, left, "a pod of this node is no other node");
 }
 
 #[test]
