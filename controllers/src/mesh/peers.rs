@@ -54,7 +54,7 @@ pub(super) fn admit(
     peers.sort_by_cached_key(|peer| {
         (!relays.iter().any(|relay| relay.lists(peer)), peer.creation_timestamp(), peer.name_any())
     });
-    let keys = nodes.iter().filter_map(|node| {
+    let keys = nodes.iter().filter(|node| node.metadata.deletion_timestamp.is_none()).filter_map(|node| {
         let key = node.annotations().get(names::ANNOTATION_WIREGUARD_PUBLIC_KEY)?;
         Some((key.clone(), format!("Node {}", node.name_any())))
     });

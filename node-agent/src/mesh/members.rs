@@ -56,7 +56,8 @@ pub(crate) struct Seen {
 impl Seen {
     /// Reads a Node. An annotation that cannot be parsed counts as missing.
     pub(crate) fn of(node: &Node) -> Self {
-        let annotation = |name: &str| node.annotations().get(name).map(String::as_str).unwrap_or_default();
+        let said = only_ours(node);
+        let annotation = |name: &str| said.annotations().get(name).map(String::as_str).unwrap_or_default();
         let name = node.name_any();
         let created = node.metadata.creation_timestamp.as_ref();
         let created = created.map(|time| time.0.as_second()).unwrap_or_default();
@@ -79,7 +80,7 @@ impl Seen {
         let routes = annotation(names::ANNOTATION_WIREGUARD_ROUTES).parse().unwrap_or_default();
         let standbys = annotation(names::ANNOTATION_WIREGUARD_STANDBY).parse().unwrap_or_default();
         let server = node.labels().contains_key(names::LABEL_CONTROL_PLANE);
-        let (said, relay) = (only_ours(node), relays(node.labels()));
+        let relay = relays(node.labels());
         let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
         let external = addresses.into_iter().flatten().filter(|address| address.type_ == "ExternalIP");
         let external = external.filter_map(|address| address.address.parse().ok()).collect();
@@ -109,7 +110,8 @@ impl Seen {
     }
 }
 
-/// Copies the fields of a Node that the mesh reads.
+/// Copies the fields of a Node that the mesh reads. A Node that is being deleted has left the mesh, whatever finalizer
+/// holds it, so its key and its other annotations are not among them.
 fn only_ours(node: &Node) -> Node {
     let ours = |prefix: &'static str, all: &BTreeMap<String, String>| {
         let kept = all.iter().filter(|(name, _)| name.starts_with(prefix));
@@ -128,7 +130,8 @@ fn only_ours(node: &Node) -> Node {
         metadata: ObjectMeta {
             name: node.metadata.name.clone(),
             creation_timestamp: node.metadata.creation_timestamp.clone(),
-            annotations: ours(ANNOTATIONS, node.annotations()),
+            annotations: ours(ANNOTATIONS, node.annotations())
+                .filter(|_| node.metadata.deletion_timestamp.is_none()),
             labels,
             ..ObjectMeta::default()
         },
@@ -256,6 +259,15 @@ mod tests {
         assert_eq!(members["a"].node.candidates.iter().count(), 1);
         nodes.hear(Change::Delete(node("a", json!({}))));
         assert!(nodes.members("own", &BTreeSet::new()).is_empty());
+    }
+
+    #[test]
+    fn a_node_that_is_being_deleted_is_no_member_also_after_a_restart() {
+        let mut object = node("a", json!({names::ANNOTATION_WIREGUARD_PUBLIC_KEY: PeerKey([7; 32])})).said;
+        assert!(Seen::of(&object).member.is_some());
+        object.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+        let deleted = Seen::of(&object);
+        assert_eq!((Seen::of(&deleted.said).member, deleted.member), (None, None));
     }
 
     #[test]

@@ -258,9 +258,7 @@ impl<'a> Owner<'a> {
             Rejected::Key { .. } | Rejected::Network { .. } => None,
         });
         match older {
-            Some(holder) => {
-                says.broken(&format!("Node {holder}, which is older, has the same WireGuard key"));
-            }
+            Some(holder) => says.broken(&format!("Node {holder} had the same WireGuard key first")),
             // While a retry is pending, the earlier report stays. If it fails too, the new error is reported.
             None if self.retry.is_some() => {}
             None if self.isolated_from.is_empty() => says.works(self.ground.plane.carrier()),
@@ -319,7 +317,9 @@ impl<'a> Owner<'a> {
         if self.nodes.listed() {
             navigator.listed(now, own.reports);
         }
-        let (pod_cidrs, relay, created) = (own.pod_cidrs, own.relay, own.created);
+        // Until its Node shows the key, this node has no claim to it against any other.
+        let created = if says { own.created } else { i64::MAX };
+        let (pod_cidrs, relay) = (own.pod_cidrs, own.relay);
         let key = self.ground.key.public();
         navigator.set_own(Own { pod_cidrs, relay, created, key, ..navigator.own().clone() });
         let members = self.nodes.members(&self.means.node, &self.means.dialled.borrow());

@@ -21,6 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const RESYNC_DELAY: Duration = Duration::from_secs(2);
 /// The standard Node condition that says whether the pod network works.
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
+/// What the API server and the chart's policy say of the key's owner.
+const KEY_REFUSED: &str = "has this WireGuard key";
 /// How many peers a condition names.
 const MOST_NAMED: usize = 5;
 
@@ -143,13 +145,7 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
         let outdated = wanted.outdated(&written, node.borrow().as_deref());
         match tokio::time::timeout(PATIENCE, write(&nodes, client.node_name(), outdated)).await {
             Ok(Ok(())) => {
-                if !wanted.conditions.is_empty() {
-                    let conditions = wanted.conditions.values().cloned().collect();
-                    client
-                        .node_status()
-                        .set("mesh", NodeStatusPart { conditions, ..NodeStatusPart::default() });
-                }
-                record_unavailable(client, &written, &wanted);
+                report(client, &written, &wanted);
                 written = wanted;
                 failing = false;
                 let diverged = async {
@@ -160,6 +156,19 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
                     Ok(()) = says.changed() => {}
                     () = diverged => {}
                 }
+            }
+            // 422 is the answer of an admission policy. Other refusals may pass, as before a role is in force.
+            Ok(Err(kube::Error::Api(status)))
+                if matches!(status.code, 403 | 422) && status.message.contains(KEY_REFUSED) =>
+            {
+                let mut refused = Says { annotations: BTreeMap::new(), ..wanted };
+                refused.broken(&status.message);
+                if refused != written {
+                    tracing::warn!(error = status.message, "failed to publish the WireGuard key, retrying");
+                    report(client, &written, &refused);
+                }
+                written = refused;
+                tokio::time::sleep(RESYNC_DELAY).await;
             }
             failed => {
                 written.annotations.clear();
@@ -175,6 +184,14 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
             }
         }
     }
+}
+
+fn report(client: &Client, before: &Says, now: &Says) {
+    if !now.conditions.is_empty() {
+        let conditions = now.conditions.values().cloned().collect();
+        client.node_status().set("mesh", NodeStatusPart { conditions, ..NodeStatusPart::default() });
+    }
+    record_unavailable(client, before, now);
 }
 
 /// Records an Event when the pod network becomes unavailable, or is so for another reason.

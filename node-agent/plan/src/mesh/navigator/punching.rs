@@ -35,8 +35,10 @@ impl Navigator {
         let (pair, member) = (self.pairs.get(peer)?, self.members.get(peer)?);
         // Port 0 means that the port is unknown.
         let usable = |at: &SocketAddr| self.around.usable(SocketAddr::new(at.ip(), at.port().max(1)));
+        let is_free = |at: &SocketAddr| !self.is_endpoint_of_other(peer, member.nat, *at);
         let theirs = member.punches.of(&self.own.name);
-        let theirs = theirs.map(|theirs| Punch { at: theirs.at.filter(usable), ..theirs.clone() });
+        let theirs =
+            theirs.map(|theirs| Punch { at: theirs.at.filter(usable).filter(is_free), ..theirs.clone() });
         // On a common LAN no attempt is needed. It would replace the endpoint that works as soon as the LAN does.
         let beside = self.around.beside(&member.node.candidates);
         Some(PunchFacts {
@@ -46,6 +48,24 @@ impl Navigator {
             direct: pair.path.state() == PathState::Direct,
             theirs,
         })
+    }
+
+    /// Whether punching towards `at` would rewrite the port of a working path to another node than `peer`. For a hard NAT
+    /// all ports of the address are rewritten, which a node behind another kind of NAT or a firewall would not follow.
+    fn is_endpoint_of_other(&self, peer: &str, nat: NatClass, at: SocketAddr) -> bool {
+        let is_any_port = nat == NatClass::Hard || at.port() == 0;
+        self.pairs.iter().filter(|(name, pair)| *name != peer && pair.path.state() == PathState::Direct).any(
+            |(name, pair)| {
+                let needs_port = || {
+                    self.members
+                        .get(name)
+                        .is_some_and(|other| matches!(other.nat, NatClass::Easy | NatClass::Firewalled))
+                };
+                pair.path.endpoint().is_some_and(|used| {
+                    if is_any_port { used.ip() == at.ip() && needs_port() } else { used == at }
+                })
+            },
+        )
     }
 
     /// The ports for the filter that rewrites them. If several peers share an address and their ports are unknown, each
@@ -115,5 +135,46 @@ impl Navigator {
     pub fn punches(&self) -> Punches {
         let said = |(name, pair): (&String, &Pair)| Some((name.clone(), pair.puncher.said()?));
         Punches::new(self.pairs.iter().filter_map(said).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_crds::{PunchStep, Routes};
+
+    use super::*;
+    use crate::mesh::Member;
+    use crate::mesh::compile::tests::{facts, node};
+
+    #[test]
+    fn no_hole_is_punched_towards_the_endpoint_of_another_peer() {
+        for (at, nat, others_nat, is_used) in [
+            ("203.0.113.7:4000", NatClass::Easy, NatClass::Easy, false),
+            ("203.0.113.7:0", NatClass::Hard, NatClass::Easy, false),
+            // Two nodes in one home.
+            ("203.0.113.7:4001", NatClass::Easy, NatClass::Easy, true),
+            ("203.0.113.7:0", NatClass::Hard, NatClass::Hard, true),
+        ] {
+            let punch = Punch { epoch: 1, step: PunchStep::Opened, at: at.parse().ok() };
+            let punches = Punches::new([("node-1".to_owned(), punch)].into());
+            let members =
+                [(2, nat, punches), (3, others_nat, Punches::default())].map(|(number, nat, punches)| {
+                    (
+                        node(number).name,
+                        Member { node: node(number), reports: Default::default(), punches, nat },
+                    )
+                });
+            let known = r#"{"node-3": {"state": "direct"}}"#.parse().unwrap();
+            let mut navigator = Navigator::new(facts().own, known, Rewritten::new(), 0);
+            navigator.set_members(0, members.into(), Routes::default(), &Routes::default());
+            let counters =
+                PathEvent::Counters { endpoint: "203.0.113.7:4000".parse().ok(), received: 1, sent: 1 };
+            navigator.pairs.get_mut("node-3").unwrap().path.on(0, counters);
+            assert_eq!(
+                navigator.punch_facts("node-2").unwrap().theirs.unwrap().at.is_some(),
+                is_used,
+                "{at} {others_nat:?}"
+            );
+        }
     }
 }
