@@ -13,6 +13,7 @@ mod endpoints;
 mod job;
 mod limit_range;
 mod namespace;
+mod node;
 mod persistent_volume;
 mod plain;
 mod pod;

@@ -1,8 +1,10 @@
 //! The `NodeRestriction` plugin: limits what a node writes to its own pods, their tokens and their volumes. The node
 //! authorizer sees only a request's path; this plugin sees the objects. It also binds a node that RBAC allows more.
 //!
-//! Nodes and Leases are checked by [`Authorizer::check_node`](crate::authorization::Authorizer::check_node).
+//! The fields of Nodes and Leases that a node may never write are checked by
+//! [`Authorizer::check_node`](crate::authorization::Authorizer::check_node).
 
+mod network;
 mod pods;
 mod tokens;
 
@@ -30,6 +32,8 @@ pub(super) fn admit(attributes: &Attributes<'_>, object: Option<&Value>) -> Resu
     let mut versions = object.into_iter().chain(attributes.old);
     let verdict = match (&*cx.resource.group, &*cx.resource.plural, cx.subresource) {
         ("", "pods", _) => pods::admit(node, attributes, object),
+        ("", "nodes", _) => object
+            .map_or(Ok(()), |new| network::node(node, new, attributes.old.unwrap_or(&Value::Null), cx.view)),
         ("", "serviceaccounts", "token") => tokens::admit(node, attributes, object.unwrap_or(&Value::Null)),
         ("", "persistentvolumeclaims", "status") => match (object, attributes.old) {
             (Some(new), Some(old)) => claim_status(node, new, old),

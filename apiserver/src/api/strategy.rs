@@ -78,6 +78,11 @@ impl WriteContext<'_> {
         !self.api.controllers.disable_network_policy && lagging(&self.api.replica, NETWORK_POLICY).is_empty()
     }
 
+    /// The ranges of pods.
+    pub(crate) fn cluster_cidrs(&self) -> &[IpNet] {
+        &self.api.cluster_cidrs
+    }
+
     /// The largest object that can be stored, in bytes of JSON.
     pub(crate) fn max_object(&self) -> usize {
         self.api.max_object

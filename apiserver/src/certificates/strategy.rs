@@ -93,6 +93,12 @@ impl Strategy for CertificateRequests {
         let refuse = |why: String| Err(Status::forbidden(&GroupResource::new(GROUP, RESOURCE), name, why));
         let Some(old) = old else {
             let asked = Asked::read(object["spec"]["request"].as_str().unwrap_or_default());
+            if cx.user.node_name().is_some()
+                && [signer::NODE_CLIENT, signer::NODE_SERVING].contains(&signer_name)
+                && asked.as_ref().is_ok_and(|asked| asked.common_name != cx.user.name)
+            {
+                return refuse(format!("can only create a node CSR with CN={}", cx.user.name));
+            }
             let masters = asked.is_ok_and(|asked| asked.organizations.iter().any(|o| o == MASTERS));
             if signer_name == signer::CLIENT && masters {
                 return refuse(format!("use of {signer_name} signer with {MASTERS} group is not allowed"));

@@ -17,6 +17,7 @@ use super::endpoints::Endpoints;
 use super::job::Job;
 use super::limit_range::LimitRange;
 use super::namespace::Namespace;
+use super::node::Node;
 use super::persistent_volume::PersistentVolume;
 use super::pod::Pod;
 use super::rbac::Rbac;
@@ -31,17 +32,12 @@ use crate::extensions::Definitions;
 #[derive(Default)]
 struct Plain {
     returns_deleted: bool,
-    keeps_status: bool,
     orphans: bool,
 }
 
 impl Strategy for Plain {
     fn returns_deleted(&self) -> bool {
         self.returns_deleted
-    }
-
-    fn keeps_status(&self) -> bool {
-        self.keeps_status
     }
 
     fn orphans_by_default(&self) -> bool {
@@ -80,7 +76,7 @@ pub(crate) fn for_builtin(resource: &Resource) -> Arc<dyn Strategy> {
             "admissionregistration.k8s.io",
             "mutatingwebhookconfigurations" | "validatingwebhookconfigurations",
         ) => Arc::new(WebhookConfigurations),
-        ("", "nodes") => Arc::new(Plain { keeps_status: true, ..Plain::default() }),
+        ("", "nodes") => Arc::new(Node),
         ("", "serviceaccounts" | "podtemplates" | "resourcequotas") => {
             Arc::new(Plain { returns_deleted: true, ..Plain::default() })
         }

@@ -76,10 +76,9 @@ async fn a_machine_with_a_bootstrap_token_becomes_a_node() {
     assert_eq!(node.post(REQUESTS, &object).await.code, StatusCode::CREATED);
     certificate(&node, "again").await;
     let (_, object) = asking("other", ("system:node:n2", "system:nodes"), signer);
-    assert_eq!(node.post(REQUESTS, &object).await.code, StatusCode::CREATED);
-    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-    let other = node.get(&format!("{REQUESTS}/other")).await.json();
-    assert!(other["status"]["conditions"].is_null() && other["status"]["certificate"].is_null(), "{other}");
+    let other = node.post(REQUESTS, &object).await;
+    assert_eq!(other.code, StatusCode::FORBIDDEN);
+    assert!(other.text().contains("can only create a node CSR with CN=system:node:n1"), "{}", other.text());
     server.stop().await;
 }
 

@@ -73,6 +73,11 @@ impl<'a> Member<'a> {
         self.holds(names::CONDITION_FIREWALL_DROPS).map(|(_, message)| message)
     }
 
+    /// Cause and cure, if the server leaves out an address that the node reports.
+    pub(super) fn refused_address(&self) -> Option<&'a str> {
+        self.holds(names::CONDITION_ADDRESS_REFUSED).map(|(_, message)| message)
+    }
+
     /// Cause and cure, if a path of the node is too narrow for IPv6.
     pub(super) fn low_path_mtu(&self) -> Option<&'a str> {
         self.holds(names::CONDITION_LOW_PATH_MTU).map(|(_, message)| message)

@@ -4,9 +4,9 @@ use litek8s_store::{GroupResource, ObjectKey, View};
 use serde_json::Value;
 
 use super::super::{Attributes, Operation};
-use super::{Verdict, list};
+use super::{Verdict, list, network};
 use crate::authorization::{MIRROR, first_reference};
-use crate::node_index;
+use crate::{node_index, node_keys};
 
 /// Checks a node's write of a pod or of one of its subresources.
 pub(super) fn admit(node: &str, attributes: &Attributes<'_>, object: Option<&Value>) -> Verdict {
@@ -14,7 +14,9 @@ pub(super) fn admit(node: &str, attributes: &Attributes<'_>, object: Option<&Val
     match (attributes.cx.subresource, attributes.operation) {
         ("", Operation::Create) => mirror_pod(node, new, attributes.cx.view),
         ("" | "eviction", Operation::Delete) => own(node, old["spec"]["nodeName"].as_str(), "delete pods"),
-        ("status", Operation::Update) => status(node, new, old),
+        ("status", Operation::Update) => {
+            status(node, new, old).and_then(|()| network::pod(node, new, old, attributes.cx.view))
+        }
         ("eviction", _) => {
             let key = ObjectKey::new(node_index::pods(), attributes.cx.namespace, attributes.name);
             // The eviction itself answers 404 for a pod that is gone.
@@ -61,6 +63,10 @@ fn mirror_pod(node: &str, pod: &Value, view: &View) -> Verdict {
         return Err(format!(
             "pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"
         ));
+    }
+    // With a namespace and labels of its choice, the pod would join any Service, gateway and policy.
+    if node_keys::is_of_agent(view, node) {
+        return Err(format!("node {node:?} cannot create mirror pods: a litek8s agent runs no static pods"));
     }
     own(node, pod["spec"]["nodeName"].as_str(), "create pods")?;
     let [owner] = list(&pod["metadata"]["ownerReferences"]) else {

@@ -83,7 +83,8 @@ fn conditions(member: &Member<'_>) -> Vec<Finding> {
     let firewall = member.firewall_drops().map(|message| error(area, "FirewallDrops", message));
     let mtu = member.low_path_mtu().map(|message| error(Area::Mesh, "LowPathMTU", message));
     let mtu = mtu.map(|finding| Finding { severity: Severity::Warning, ..finding });
-    excluded.into_iter().chain(firewall).chain(mtu).collect()
+    let address = member.refused_address().map(|message| error(Area::Mesh, "AddressRefused", message));
+    excluded.into_iter().chain(address).chain(firewall).chain(mtu).collect()
 }
 
 /// The pairs with a problem, grouped so that one cause is one finding.
