@@ -24,6 +24,7 @@ REFUSED = [
     ("image.repository=", "no image is published"),
     ("vip.enabled=false,gateways.enabled=false", "nothing to install"),
     ("mesh.enabled=true,networkPolicy.enabled=true", "where none applies"),
+    ("agent.listPods=false", "needs gateways.enabled=false"),
     ("mesh.clusterCIDR={10.42.0.0}", "/mesh/clusterCIDR"),
     ("metrics.podMonitor.enabled=true,agent.listen=loopback", "needs agent.listen: node"),
     ("metrics.prometheusRule.enabled=true,metrics.prometheusRule.disabled={VipNonsense}", "no alert VipNonsense"),

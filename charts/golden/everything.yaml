@@ -709,9 +709,14 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
+  # The node's own pods, for gateways and required egress. RBAC cannot limit a list to one node.
   - apiGroups: [""]
-    resources: [pods, services]
+    resources: [pods]
+    verbs: [list, watch]
+  # The clients of a gateway reach the API directly.
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kubernetes]
     verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
@@ -860,6 +865,25 @@ rules:
     resourceNames: [netwrangler-bgp]
     verbs: [list, watch]
 ---
+# Source: litek8s/templates/agent-rbac.yaml
+# The agent answers the clients of a gateway in place of the DNS Service, which it finds by its name or label.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: vips-litek8s-agent-dns
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+rules:
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -900,6 +924,28 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: vips-litek8s-agent
+subjects:
+  - kind: ServiceAccount
+    name: litek8s-agent
+    namespace: vips
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: vips-litek8s-agent-dns
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: vips-litek8s-agent-dns
 subjects:
   - kind: ServiceAccount
     name: litek8s-agent
@@ -1555,6 +1601,39 @@ spec:
         || (has(object.reportingInstance) && object.reportingInstance == variables.node)
       messageExpression: '"the agent of node " + variables.node + " may write only its own Events"'
 ---
+# Source: litek8s/templates/node-policies.yaml
+# RBAC grants a patch of a whole Node. The controllers use a few of its fields.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: vips-litek8s-controllers
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        resources: [nodes, nodes/status]
+        operations: [UPDATE]
+  matchConditions:
+    - name: a-controller
+      expression: request.userInfo.username in ["system:serviceaccount:vips:litek8s-controllers", "system:serviceaccount:vips:litek8s-cleanup"]
+  validations:
+    - expression: >-
+        ["labels", "ownerReferences", "finalizers"].all(name, dyn(object.metadata)[?name] == dyn(oldObject.metadata)[?name])
+        && [dyn(object.status), dyn(oldObject.status)].all(status,
+        status.all(name, name == "conditions" || dyn(object.status)[?name] == dyn(oldObject.status)[?name])
+        && status.?conditions.orValue([]).all(one, one.type == "NetworkUnavailable" || one.type.startsWith("litek8s.dev/")
+        || (one in object.status.?conditions.orValue([]) && one in oldObject.status.?conditions.orValue([]))))
+      message: the controllers may not change a Node's labels, owners or finalizers, and of its status only the network's conditions
+---
 # Source: litek8s/templates/agent-policy.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -1569,4 +1648,20 @@ metadata:
     helm.sh/chart: litek8s-0.3.0
 spec:
   policyName: vips-litek8s-agent
+  validationActions: [Deny]
+---
+# Source: litek8s/templates/node-policies.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: vips-litek8s-controllers
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+spec:
+  policyName: vips-litek8s-controllers
   validationActions: [Deny]

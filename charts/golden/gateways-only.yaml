@@ -51,9 +51,14 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
+  # The node's own pods, for gateways and required egress. RBAC cannot limit a list to one node.
   - apiGroups: [""]
-    resources: [pods, services]
+    resources: [pods]
+    verbs: [list, watch]
+  # The clients of a gateway reach the API directly.
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kubernetes]
     verbs: [list, watch]
 ---
 # Source: litek8s/templates/controllers-rbac.yaml
@@ -171,6 +176,25 @@ rules:
     resourceNames: [netwrangler-bgp]
     verbs: [list, watch]
 ---
+# Source: litek8s/templates/agent-rbac.yaml
+# The agent answers the clients of a gateway in place of the DNS Service, which it finds by its name or label.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: vips-suite-litek8s-agent-dns
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+rules:
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -211,6 +235,28 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: suite-litek8s-agent
+subjects:
+  - kind: ServiceAccount
+    name: suite-litek8s-agent
+    namespace: vips
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: vips-suite-litek8s-agent-dns
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: vips-suite-litek8s-agent-dns
 subjects:
   - kind: ServiceAccount
     name: suite-litek8s-agent

@@ -72,9 +72,14 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
+  # The node's own pods, for gateways and required egress. RBAC cannot limit a list to one node.
   - apiGroups: [""]
-    resources: [pods, services]
+    resources: [pods]
+    verbs: [list, watch]
+  # The clients of a gateway reach the API directly.
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kubernetes]
     verbs: [list, watch]
   # How others reach the node, in annotations and conditions.
   - apiGroups: [""]
@@ -237,6 +242,25 @@ rules:
     resourceNames: [netwrangler-bgp]
     verbs: [list, watch]
 ---
+# Source: litek8s/templates/agent-rbac.yaml
+# The agent answers the clients of a gateway in place of the DNS Service, which it finds by its name or label.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: vips-suite-litek8s-agent-dns
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+rules:
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+---
 # Source: litek8s/templates/controllers-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -277,6 +301,28 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: suite-litek8s-agent
+subjects:
+  - kind: ServiceAccount
+    name: suite-litek8s-agent
+    namespace: vips
+---
+# Source: litek8s/templates/agent-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: vips-suite-litek8s-agent-dns
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: vips-suite-litek8s-agent-dns
 subjects:
   - kind: ServiceAccount
     name: suite-litek8s-agent
@@ -613,10 +659,6 @@ spec:
       expression: "has(object.metadata.annotations) ? object.metadata.annotations : {}"
     - name: annotationsBefore
       expression: "oldObject != null && has(oldObject.metadata.annotations) ? oldObject.metadata.annotations : {}"
-    - name: labels
-      expression: "has(object.metadata.labels) ? object.metadata.labels : {}"
-    - name: labelsBefore
-      expression: "oldObject != null && has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"
   validations:
     - expression: variables.node != ""
       message: the token of an agent must be bound to a pod on a node
@@ -632,12 +674,102 @@ spec:
       messageExpression: '"the agent of node " + variables.node + " may only write its own Node"'
     - expression: >-
         request.resource.resource != "nodes"
-        || (object.spec == oldObject.spec && variables.labels == variables.labelsBefore
+        || (object.spec == oldObject.spec
         && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")
         || (name in variables.annotationsBefore && variables.annotationsBefore[name] == variables.annotations[name]))
         && variables.annotationsBefore.all(name, name in variables.annotations
         || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")))
       message: of a Node an agent may only change the status and how others reach it
+    - expression: >-
+        request.resource.resource != "nodes" ||
+        ["labels", "ownerReferences", "finalizers"].all(name, dyn(object.metadata)[?name] == dyn(oldObject.metadata)[?name])
+        && [dyn(object.status), dyn(oldObject.status)].all(status,
+        status.all(name, name == "conditions" || dyn(object.status)[?name] == dyn(oldObject.status)[?name])
+        && status.?conditions.orValue([]).all(one, one.type == "NetworkUnavailable" || one.type.startsWith("litek8s.dev/")
+        || (one in object.status.?conditions.orValue([]) && one in oldObject.status.?conditions.orValue([]))))
+      message: an agent may not change a Node's labels, owners or finalizers, and of its status only the network's conditions
+---
+# Source: litek8s/templates/node-policies.yaml
+# RBAC grants a patch of a whole Node. The controllers use a few of its fields.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: vips-suite-litek8s-controllers
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        resources: [nodes, nodes/status]
+        operations: [UPDATE]
+  matchConditions:
+    - name: a-controller
+      expression: request.userInfo.username in ["system:serviceaccount:vips:suite-litek8s-controllers", "system:serviceaccount:vips:suite-litek8s-cleanup"]
+  validations:
+    - expression: >-
+        ["labels", "ownerReferences", "finalizers"].all(name, dyn(object.metadata)[?name] == dyn(oldObject.metadata)[?name])
+        && [dyn(object.status), dyn(oldObject.status)].all(status,
+        status.all(name, name == "conditions" || dyn(object.status)[?name] == dyn(oldObject.status)[?name])
+        && status.?conditions.orValue([]).all(one, one.type == "NetworkUnavailable" || one.type.startsWith("litek8s.dev/")
+        || (one in object.status.?conditions.orValue([]) && one in oldObject.status.?conditions.orValue([]))))
+      message: the controllers may not change a Node's labels, owners or finalizers, and of its status only the network's conditions
+---
+# Source: litek8s/templates/node-policies.yaml
+# A machine has its kubelet's credentials as well as its agent's. With neither may it take another's place in the mesh.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: vips-suite-litek8s-mesh
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+spec:
+  # Otherwise no kubelet could report while an API server still lists the parameters.
+  failurePolicy: Ignore
+  paramKind: {apiVersion: v1, kind: Node}
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        resources: [nodes, nodes/status]
+        operations: [UPDATE]
+  matchConditions:
+    - name: a-node
+      expression: request.userInfo.username == "system:serviceaccount:vips:suite-litek8s-agent" || request.userInfo.username.startsWith("system:node:")
+  variables:
+    - name: key
+      expression: object.metadata.?annotations[?"litek8s.dev/wireguard-public-key"].orValue("")
+    - name: isNew
+      expression: >-
+        variables.key != "" && !has(params.metadata.deletionTimestamp)
+        && variables.key != oldObject.metadata.?annotations[?"litek8s.dev/wireguard-public-key"].orValue("")
+  validations:
+    # The mesh gives a key to the oldest Node that has it. A younger one takes nothing, and gets a condition.
+    - expression: >-
+        !variables.isNew || variables.key != params.metadata.?annotations[?"litek8s.dev/wireguard-public-key"].orValue("")
+        || string(params.metadata.creationTimestamp) + params.metadata.name
+        <= string(oldObject.metadata.creationTimestamp) + oldObject.metadata.name
+      messageExpression: '"Node " + params.metadata.name + " has this WireGuard key: delete wireguard.key, and restart the agent"'
+    - expression: >-
+        !variables.isNew || !params.metadata.?annotations[?"litek8s.dev/wireguard-external-peers"].orValue("").contains(variables.key)
+      message: "a MeshPeer has this WireGuard key: delete wireguard.key, and restart the agent"
+    - expression: >-
+        object.metadata.?labels[?"litek8s.dev/relay"] == oldObject.metadata.?labels[?"litek8s.dev/relay"]
+        && ["routes", "standby", "external-peers"].all(name,
+        object.metadata.?annotations[?"litek8s.dev/wireguard-" + name] == oldObject.metadata.?annotations[?"litek8s.dev/wireguard-" + name])
+      message: a node may not make itself a relay, nor choose its routes or MeshPeers
 ---
 # Source: litek8s/templates/agent-policy.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -653,4 +785,37 @@ metadata:
     helm.sh/chart: litek8s-0.3.0
 spec:
   policyName: vips-suite-litek8s-agent
+  validationActions: [Deny]
+---
+# Source: litek8s/templates/node-policies.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: vips-suite-litek8s-controllers
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+spec:
+  policyName: vips-suite-litek8s-controllers
+  validationActions: [Deny]
+---
+# Source: litek8s/templates/node-policies.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: vips-suite-litek8s-mesh
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.3.0
+spec:
+  policyName: vips-suite-litek8s-mesh
+  paramRef: {selector: {}, parameterNotFoundAction: Allow}
   validationActions: [Deny]

@@ -103,8 +103,10 @@ agent:
   # Set this before removing what `helm template` or Argo CD has rendered. Each agent removes its configuration from the kernel and
   # becomes ready when it is done, and no controller runs. `helm uninstall` does the same by itself.
   cleanup: false
-  # Install a ValidatingAdmissionPolicy that lets each agent write only its own node's objects. All agents share one ServiceAccount.
+  # Install the admission policies that let each agent write only its own node's objects. All agents share one ServiceAccount.
   restrictToNode: true
+  # Let agents list pods, which gateways and required egress need. They ask for those of their node, but RBAC can only grant all.
+  listPods: true
   resources:
     requests: {cpu: 20m, memory: 32Mi}
     limits: {memory: 256Mi}

@@ -16,6 +16,7 @@ import checks
 import gateway_clients
 import matrix
 import mesh_peers
+import rights
 import uninstallation
 from handover import ipv6_network, open_connections
 from harness.programs import prepare_process
@@ -59,6 +60,7 @@ def as_the_pod_network(release: Release) -> None:
     # The first upgrade adds the second controller, and the next one finds no free port for a third.
     for check in (Release.upgrade, Release.upgrade, checks.controllers_apart, checks.pod_network, checks.ingress):
         step(check, release)
+    step(rights.nodes, release)
     step(mesh_peers.laptop, release)
     step(checks.doctor, release)
     step(open_connections, release)

@@ -49,10 +49,6 @@ spec:
       expression: "has(object.metadata.annotations) ? object.metadata.annotations : {}"
     - name: annotationsBefore
       expression: "oldObject != null && has(oldObject.metadata.annotations) ? oldObject.metadata.annotations : {}"
-    - name: labels
-      expression: "has(object.metadata.labels) ? object.metadata.labels : {}"
-    - name: labelsBefore
-      expression: "oldObject != null && has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"
     {{- end }}
   validations:
     - expression: variables.node != ""
@@ -74,12 +70,16 @@ spec:
       messageExpression: '"the agent of node " + variables.node + " may only write its own Node"'
     - expression: >-
         request.resource.resource != "nodes"
-        || (object.spec == oldObject.spec && variables.labels == variables.labelsBefore
+        || (object.spec == oldObject.spec
         && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")
         || (name in variables.annotationsBefore && variables.annotationsBefore[name] == variables.annotations[name]))
         && variables.annotationsBefore.all(name, name in variables.annotations
         || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")))
       message: of a Node an agent may only change the status and how others reach it
+    - expression: >-
+        request.resource.resource != "nodes" ||
+        {{- include "litek8s.keepsNode" . | nindent 8 }}
+      message: an agent may not change a Node's labels, owners or finalizers, and of its status only the network's conditions
     {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

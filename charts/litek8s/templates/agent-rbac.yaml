@@ -30,10 +30,17 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  {{- if .Values.gateways.enabled }}
-  # Only while there is a VipGateway: the node's own pods, and the Services of the API and of DNS.
+  {{- if and (ne (toString .Values.agent.listPods) "false") (or .Values.vip.enabled .Values.gateways.enabled) }}
+  # The node's own pods, for gateways and required egress. RBAC cannot limit a list to one node.
   - apiGroups: [""]
-    resources: [pods, services]
+    resources: [pods]
+    verbs: [list, watch]
+  {{- end }}
+  {{- if .Values.gateways.enabled }}
+  # The clients of a gateway reach the API directly.
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kubernetes]
     verbs: [list, watch]
   {{- end }}
   {{- if include "litek8s.enforcesPolicy" . }}
@@ -98,3 +105,34 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
+{{- if .Values.gateways.enabled }}
+---
+# The agent answers the clients of a gateway in place of the DNS Service, which it finds by its name or label.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $clusterName }}-dns
+  namespace: kube-system
+  labels:
+    {{- $labels | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $clusterName }}-dns
+  namespace: kube-system
+  labels:
+    {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $clusterName }}-dns
+subjects:
+  - kind: ServiceAccount
+    name: {{ $name }}
+    namespace: {{ .Release.Namespace }}
+{{- end }}

@@ -20,6 +20,9 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ include "litek8s.cleanupMetadata" . }}
 rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [{{ $name }}-agent]

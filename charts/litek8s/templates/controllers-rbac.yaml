@@ -44,10 +44,12 @@ rules:
   - apiGroups: [netwrangler.dev]
     resources: [vipgateways]
     verbs: [list, watch]
+  {{- if or $vip $gateways (include "litek8s.enforcesPolicy" .) }}
   # Gateways lead through pods, and a pod that may leave by a VIP alone may have addresses that its Service does not name.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
+  {{- end }}
   {{- if $vip }}
   - apiGroups: [""]
     resources: [services, nodes, namespaces]

@@ -14,3 +14,6 @@
 {{- if and (include "litek8s.enforcesPolicy" .) (semverCompare "<1.31.0-0" .Capabilities.KubeVersion.Version) }}
 {{- fail "policy.enabled needs Kubernetes 1.31 or newer: agents select their part of the rules by a field of a custom resource" }}
 {{- end }}
+{{- if and .Values.gateways.enabled (eq (toString .Values.agent.listPods) "false") }}
+{{- fail "agent.listPods=false needs gateways.enabled=false: an agent finds a gateway's clients among its node's pods" }}
+{{- end }}

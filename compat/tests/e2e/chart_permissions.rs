@@ -67,7 +67,7 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         "patch netwrangler.dev/vipaddresses/status",
         "get,list,watch /nodes",
         "list,watch /pods",
-        "list,watch /services",
+        "list,watch /services kubernetes",
         "create /events",
         "create,patch coordination.k8s.io/leases",
     ]);
@@ -210,21 +210,29 @@ async fn an_agent_writes_only_what_belongs_to_its_node() -> Result<()> {
 
     // An agent may write to its own Node how others reach it, but nothing that influences scheduling.
     let node = |number: u8, metadata: Value| {
-        let mut object = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata});
-        object["metadata"]["name"] = json!(format!("node-{number}"));
-        apply(&agent, &object, &[])
+        let patch = json!({"metadata": metadata}).to_string();
+        agent.run(&["patch", "node", &format!("node-{number}"), "--type=merge", "-p", &patch], "")
     };
     let endpoint = json!({"annotations": {"litek8s.dev/wireguard-endpoint": "192.0.2.1:51820"}});
     let told = node(1, endpoint.clone())?;
     ensure!(told.code == 0, "{}", told.stderr);
     let refused = node(2, endpoint)?;
     ensure!(refused.stderr.contains("may only write its own Node"), "{}", refused.stderr);
-    for other in [
-        json!({"labels": {"litek8s.dev/relay": "true"}}),
-        json!({"annotations": {"litek8s.dev/wireguard-routes": "{}"}}),
+    let key = json!({"annotations": {"litek8s.dev/wireguard-public-key": format!("{}A=", "B".repeat(42))}});
+    kubectl.ok(&["patch", "node", "node-2", "-p", &json!({"metadata": key}).to_string()])?;
+    let owner = json!({"apiVersion": "v1", "kind": "Namespace", "name": "gone", "uid": "0"});
+    for (other, why) in [
+        (json!({"labels": {"disk": "fast"}}), "labels, owners or finalizers"),
+        (json!({"ownerReferences": [owner]}), "labels, owners or finalizers"),
+        (json!({"finalizers": ["example.com/stay"]}), "labels, owners or finalizers"),
+        (json!({"annotations": {"netwrangler.dev/drain": "true"}}), "only change the status and how others"),
+        // Two policies refuse these.
+        (json!({"labels": {"litek8s.dev/relay": "true"}}), "denied request"),
+        (json!({"annotations": {"litek8s.dev/wireguard-routes": "{}"}}), "denied request"),
+        (key, "Node node-2 has this WireGuard key"),
     ] {
         let refused = node(1, other)?;
-        ensure!(refused.stderr.contains("only change the status and how others"), "{}", refused.stderr);
+        ensure!(refused.stderr.contains(why), "{why}: {}", refused.stderr);
     }
 
     let event = |node: &str| {

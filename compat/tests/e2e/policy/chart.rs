@@ -32,6 +32,7 @@ async fn the_chart_enforces_policies_with_few_rights_and_leaves_nothing() -> Res
         "list,watch policy.networking.k8s.io/clusternetworkpolicies",
         "patch policy.networking.k8s.io/clusternetworkpolicies/status",
         "list,watch /namespaces",
+        "list,watch /pods",
         "list,watch /services kube-dns",
         "list,watch,create,patch,delete litek8s.dev/nodepolicies",
         "list,watch,create,patch,delete litek8s.dev/networkpolicystatuses",
