@@ -161,6 +161,10 @@ async fn a_pod_gets_no_address_of_another_node() {
     // Leaving the mesh lifts no limit.
     accepted(patch(&agent, NODE, json!({"metadata": {"annotations": {KEY: null}}})).await);
     refused(report(&agent, POD, at("203.0.113.9")).await, "outside the node's podCIDRs");
+    let mut ended = at("10.42.1.2");
+    ended["phase"] = json!("Failed");
+    accepted(report(&agent, POD, ended).await);
+    refused(report(&agent, POD, json!({"phase": "Running"})).await, "outside the node's podCIDRs");
     let mut mirror = pod("mirror", "node-0");
     mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "h"});
     refused(agent.post(PODS, &mirror).await, "runs no static pods");

@@ -151,8 +151,12 @@ pub(super) fn pod(node: &str, new: &Value, old: &Value, view: &View) -> Verdict 
     Ok(())
 }
 
-/// Validation refuses more than one address of each family.
+/// Those of a pod that has ended count nowhere, and may be from a network that its node no longer has.
 fn pod_addresses(pod: &Value) -> Vec<&str> {
+    if matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) {
+        return Vec::new();
+    }
+    // Validation refuses more than one address of each family.
     let listed = list(&pod["status"]["podIPs"]).iter().take(2).map(|entry| &entry["ip"]);
     let mut all: Vec<&str> =
         [&pod["status"]["podIP"]].into_iter().chain(listed).filter_map(Value::as_str).collect();

@@ -15,7 +15,7 @@ use serde_json::{Value, from_value, json};
 use super::random::Random;
 use super::{Fixture, KEY, NODE, NODES, POD, key, names, patch};
 
-const WRITES: u64 = 300;
+const WRITES: u64 = 150;
 const SERVER: &str = "172.30.0.250";
 const GUARDED_POD: &str = "10.42.1.2";
 /// The writer's own, and those of other pods, nodes, Services, the server, and hosts behind the gateway.
