@@ -42,6 +42,7 @@ TESTS = {
     "TCP 6444": [MEMBERS, "apiserver/cluster/src/peers/tests::only_servers_of_the_cluster_get_an_answer"],
     "TCP 10250": [NODE_PORTS],
     "TCP 10256, 10249": [NODE_PORTS],
+    "the ports of cluster IPs": [f"{E2E}/services::services_lead_to_containers_on_any_node", PEERS],
     "UDP 51820": [IDENTITY, PEERS],
     "the metrics port of an agent, witness or load balancer": [
         "daemon/src/serve::readiness_says_why_and_health_is_another_matter",
