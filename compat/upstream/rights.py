@@ -1,4 +1,4 @@
-"""What the chart's accounts and a kubelet cannot write into a Node, as kube-apiserver evaluates the chart's policies."""
+"""What the chart's accounts and a kubelet cannot write into a Node, as kube-apiserver evaluates the policies."""
 
 import json
 
