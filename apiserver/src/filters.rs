@@ -335,7 +335,10 @@ impl Pass {
             Caller::Anonymous => Err(Status::unauthorized("Unauthorized")),
             Caller::Refused(reason) | Caller::Unseen(reason) => {
                 tracing::debug!(reason, audit_id = self.audit_id, "credentials refused");
-                account.iter().for_each(|account| account.report_refusal(&reason));
+                // This server's controllers have requests under way whenever their term ends.
+                if !authentication::bearer(headers).is_some_and(|token| stack.in_process.has_issued(token)) {
+                    account.iter().for_each(|account| account.report_refusal(&reason));
+                }
                 Err(Status::unauthorized("Unauthorized"))
             }
         }

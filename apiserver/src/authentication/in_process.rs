@@ -10,13 +10,14 @@ use crate::request::{AUTHENTICATED, UserInfo};
 /// The user that the controllers act as.
 pub const CONTROLLERS: &str = "system:litek8s:controllers";
 
-/// The currently valid token, if this server leads.
+/// The token of the last term in which this server led.
 #[derive(Debug, Clone, Default)]
 pub struct InProcess(Arc<RwLock<Option<Current>>>);
 
 struct Current {
     token: String,
     term: u64,
+    has_ended: bool,
 }
 
 impl std::fmt::Debug for Current {
@@ -48,8 +49,8 @@ impl TermToken {
 impl Drop for TermToken {
     fn drop(&mut self) {
         let mut current = self.owner.0.write().unwrap_or_else(PoisonError::into_inner);
-        if current.as_ref().is_some_and(|current| current.token == self.token) {
-            *current = None;
+        if let Some(current) = current.as_mut().filter(|current| current.token == self.token) {
+            current.has_ended = true;
         }
     }
 }
@@ -60,16 +61,22 @@ impl InProcess {
         // Two version 4 UUIDs have 244 random bits.
         let token = format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple());
         let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        *current = Some(Current { token: token.clone(), term });
+        *current = Some(Current { token: token.clone(), term, has_ended: false });
         TermToken { owner: self.clone(), term, token }
     }
 
     /// The user and the term of a token. The comparison takes constant time.
     pub(super) fn find(&self, token: &str) -> Option<(UserInfo, u64)> {
         let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let current = current.as_ref()?;
+        let current = current.as_ref().filter(|current| !current.has_ended)?;
         let same = bool::from(current.token.as_bytes().ct_eq(token.as_bytes()));
         same.then(|| (UserInfo::new(CONTROLLERS, [AUTHENTICATED]), current.term))
+    }
+
+    /// Whether a token is that of the last term, even if that has ended.
+    pub(crate) fn has_issued(&self, token: &str) -> bool {
+        let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        current.as_ref().is_some_and(|current| current.token.as_bytes().ct_eq(token.as_bytes()).into())
     }
 }
 
@@ -90,5 +97,6 @@ mod tests {
         assert!(in_process.find(&token).is_some(), "an old one does not end the new one");
         drop(second);
         assert!(in_process.find(&token).is_none());
+        assert!(in_process.has_issued(&token) && !in_process.has_issued("other"));
     }
 }
