@@ -137,7 +137,7 @@ fn the_published_key_checks_a_token() {
     let mut validation = Validation::new(Algorithm::ES256);
     validation.set_audience(&["vault"]);
     validation.validate_exp = false;
-    let decoding = DecodingKey::from_jwk(&jwk).unwrap();
+    let decoding = jsonwebtoken::DecodingKey::from_jwk(&jwk).unwrap();
     assert!(jsonwebtoken::decode::<Claims>(&token, &decoding, &validation).is_ok());
 }
 
