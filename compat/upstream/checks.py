@@ -258,9 +258,10 @@ def node_return(release: Release, node: str) -> None:
 
 def nothing_left(release: Release) -> None:
     for node in release.cluster.nodes.values():
-        # The rules with that mask are Tailscale's.
+        # The rules with that mask are Tailscale's. In IPVS mode, kube-proxy has a link with all addresses of Services.
         left = node.shell("ip rule | grep -vw 0xff0000")
-        left += node.shell(f"ip address; ip route show table all; nft list tables; ls {node.directory}/cni")
+        left += node.shell("(ip address; ip route show table all) | grep -v kube-ipvs0")
+        left += node.shell(f"nft list tables; ls {node.directory}/cni")
         for word in ("203.0.113.", "fwmark", "proto 11", "172.30.", "netwrangler", "litek8s"):
             expect(word not in left, f"{node.name} still has {word}:\n{left}")
 
