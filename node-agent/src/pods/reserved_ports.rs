@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Pod;
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use litek8s_client::{Change, Client, Selector};
 use litek8s_daemon::servers::{ServerUrl, ServersFile};
 use tokio::sync::watch;
 
@@ -15,6 +17,7 @@ const RAFT_PORT: u16 = 6444;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ReservedPorts {
+    client: Client,
     kubelet: u16,
     mesh: Option<u16>,
     joined: Option<ServerUrl>,
@@ -26,6 +29,7 @@ impl ReservedPorts {
     pub(crate) fn new(context: &Context<'_>, mesh: bool) -> Self {
         let options = context.options;
         Self {
+            client: context.client.clone(),
             kubelet: context.components.pods.kubelet_port,
             mesh: mesh.then_some(options.wireguard_port),
             joined: options.join.as_ref().and_then(|url| url.parse().ok()),
@@ -39,7 +43,7 @@ impl ReservedPorts {
         for wanted in pod.spec.iter().flat_map(litek8s_podspec::host_ports) {
             let (port, protocol) = (wanted.port, wanted.protocol.as_str());
             let owner = match protocol {
-                "UDP" if self.mesh == Some(port) => "the mesh (--wireguard-port)",
+                "UDP" if self.mesh == Some(port) && !self.is_only_node() => "the mesh (--wireguard-port)",
                 "TCP" if self.kubelet == port => "the agent (--kubelet-port)",
                 "TCP" if self.is_of_server(port) => "this machine's server",
                 _ => continue,
@@ -47,6 +51,12 @@ impl ReservedPorts {
             return Err(format!("hostPort {port}/{protocol} belongs to {owner}: use another port"));
         }
         Ok(())
+    }
+
+    /// Such a node needs no mesh, and often runs a WireGuard server on the same default port.
+    fn is_only_node(&self) -> bool {
+        let listed = self.client.watch::<Node>(Selector::all()).next().now_or_never();
+        matches!(listed, Some(Change::Listed(nodes)) if nodes.len() == 1)
     }
 
     fn is_of_server(&self, port: u16) -> bool {
