@@ -285,8 +285,13 @@ impl Pass {
     async fn is_ready(&self, server: &ServerUrl) -> anyhow::Result<bool> {
         let mut config = crate::joining::config(&server.to_string())?;
         config.root_cert = Some(self.authorities()?);
-        let request = http::Request::get("/readyz").body(kube::client::Body::empty())?;
-        let answer = http1_client(config)?.send(request).await;
+        let client = http1_client(config)?;
+        let get = |path: &str| http::Request::get(path).body(kube::client::Body::empty());
+        let mut answer = client.send(get("/readyz")?).await;
+        // The server runs with `--anonymous-auth=false`.
+        if answer.as_ref().is_ok_and(|answer| answer.status() == http::StatusCode::UNAUTHORIZED) {
+            answer = client.send(get(litek8s_daemon::servers::READY_PATH)?).await;
+        }
         Ok(answer.is_ok_and(|answer| !answer.status().is_server_error()))
     }
 }
