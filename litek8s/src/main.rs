@@ -77,7 +77,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
     let is_quiet = matches!(cli.command, Command::Migrate(_)) && cli.log == cli::DEFAULT_LOG;
     litek8s_daemon::logging::init(cli.log_format, if is_quiet { "off" } else { &cli.log })?;
     if let Some(warning) = &cli.warning {
-        tracing::warn!("{warning}");
+        warning.lines().for_each(|line| tracing::warn!("{line}"));
     }
     if let Err(error) = litek8s_daemon::join_token::hide_in_arguments() {
         tracing::warn!(%error, "--token stays visible to other users: use --token-file");

@@ -105,7 +105,7 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         let status: kube::core::Status = serde_json::from_slice(&why).unwrap_or_default();
         Err(kube::Error::Api(kube::core::Status { code: code.as_u16(), ..status }.into()))
     };
-    let waiting = |why: &str| eprintln!("waiting for {}: {why}", save.server);
+    let waiting = |why: &str| litek8s_daemon::errln!("waiting for {}: {why}", save.server);
     let mut content = match retry::until_final(download, waiting).await {
         Ok(content) => content,
         Err(kube::Error::Api(status)) => {
