@@ -192,6 +192,7 @@ async fn a_node_and_its_pods_are_refused_from_its_deletion_on() {
     let codes = async |(node, pod): &(Identity, Client)| {
         [client(&server, node).await.get("/api").await.code.as_u16(), pod.get("/api").await.code.as_u16()]
     };
+    #[expect(clippy::async_yields_async, reason = "the watch is awaited after the deletion")]
     let watch = async |client: &Client| {
         let response = client.open("/api/v1/nodes?watch=1&timeoutSeconds=600").await;
         assert_eq!(response.status(), StatusCode::OK);
