@@ -123,27 +123,22 @@ fn the_destination_is_given_to_the_pods_peer_for_as_long_as_the_gateway_is_there
 }
 
 #[test]
-fn a_destination_around_the_tunnels_endpoint_is_refused_and_told() {
+fn a_destination_around_the_tunnels_endpoint_is_closed_but_for_that_address() {
     Place::run(|place| async move {
         let tunnel = Tunnel::new(&place);
         // The destination contains the peer's endpoint, but no address of the node itself.
         place.sh("ip addr del 198.51.100.1/24 dev eth1; ip addr add 198.51.100.129/25 dev eth1");
+        place.sh("ip route add 198.51.100.0/25 dev eth1");
         let api = api();
         put_gateway(&api);
         let mut gateway = api.get("vipgateways", "office").unwrap();
         gateway["spec"]["destinationCIDR"] = json!("198.51.100.0/25");
         api.put("vipgateways", gateway);
+        api.delete("viproutes", "vpn-office");
         let agent = place.agent(api.serve(CancellationToken::new()).await);
-        let said = || {
-            let lease = api
-                .all("leases")
-                .into_iter()
-                .find(|lease| lease["metadata"]["annotations"]["netwrangler.dev/gateways"].is_string());
-            lease.map(|lease| lease["metadata"]["annotations"]["netwrangler.dev/gateways"].to_string())
-        };
-        let why = "overlaps the endpoint 198.51.100.9 of a peer of wg0";
-        eventually("it is told", || said().is_some_and(|said| said.contains(why))).await;
-        assert!(!place.sh("ip rule show").contains("lookup 200 "));
+        let is_direct = |to: &str| place.sh(&format!("ip route get {to} || true")).contains("dev eth1");
+        eventually("the destination is closed", || !is_direct("198.51.100.10")).await;
+        assert!(is_direct("198.51.100.9"), "the tunnel's own packets");
         assert_eq!(tunnel.given(), [false, false]);
         agent.stop().await;
     });
