@@ -60,6 +60,7 @@ test-vm: ## Test with WireGuard, cgroup v2 and NFS in a virtual machine: the dev
 	@scripts/vm.sh
 	@scripts/vm.sh --containers
 	@scripts/vm.sh --clusters
+	@scripts/upstream.sh vm
 
 .PHONY: test-install
 test-install: ## Install, upgrade, reboot and uninstall two virtual machines with systemd, as docs/how-to/install-cluster.md says
