@@ -54,7 +54,9 @@ pub(crate) struct IssuerConfig {
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) certificate_authority: String,
     pub(crate) audiences: Vec<String>,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) audience_match_policy: String,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) egress_selector_type: String,
 }
 
@@ -62,9 +64,13 @@ pub(crate) struct IssuerConfig {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct ClaimRule {
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) claim: String,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) required_value: String,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) expression: String,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) message: String,
 }
 
@@ -83,8 +89,10 @@ pub(crate) struct ClaimMappings {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClaimOrExpression {
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) claim: String,
     pub(crate) prefix: Option<String>,
+    #[serde(deserialize_with = "null_as_default")]
     pub(crate) expression: String,
 }
 
@@ -99,7 +107,7 @@ pub(crate) struct ExtraMapping {
 #[serde(deny_unknown_fields)]
 pub(crate) struct UserRule {
     pub(crate) expression: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) message: String,
 }
 
@@ -116,4 +124,29 @@ impl Configuration {
 
 pub(crate) fn read(path: &Path) -> Result<String, ConfigError> {
     litek8s_daemon::text::read(path).map_err(|error| ConfigError::File(path.to_owned(), error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_optional_string_without_a_value_is_empty() {
+        let text = "
+apiVersion: apiserver.config.k8s.io/v1
+kind: AuthenticationConfiguration
+jwt:
+- issuer: {url: 'https://example.com', audienceMatchPolicy: null, egressSelectorType: null}
+  claimMappings: {username: {claim: sub, expression: null}, uid: {claim: null}}
+  claimValidationRules:
+  - {claim: null, requiredValue: null, expression: claims.a, message: null}
+  - {claim: a, expression: null}
+  userValidationRules:
+  - expression: user.uid != ''
+    message:
+";
+        let [jwt] = &Configuration::parse(text).unwrap().jwt[..] else { panic!("not one issuer") };
+        let (claim, user) = (&jwt.claim_validation_rules[0], &jwt.user_validation_rules[0]);
+        assert_eq!([&claim.expression, &claim.message, &user.message], ["claims.a", "", ""]);
+    }
 }
