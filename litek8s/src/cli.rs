@@ -71,7 +71,7 @@ pub(crate) enum Command {
     Migrate(litek8s_migrate::Command),
     /// Import, list and remove the container images of this machine
     Image(litek8s_node_agent::ImageCommand),
-    /// List, restore and import the local-path volumes of all nodes
+    /// List, move, rebind, restore and import the local-path volumes of all nodes
     #[command(arg = client_flags::namespace("The namespace of claims; by default that of the context, and all for `list`"))]
     Volume(litek8s_storage::Command),
     /// Run, list, check and restore the backups of volumes and server

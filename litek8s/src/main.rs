@@ -25,6 +25,8 @@ use litek8s_daemon::serve::Readiness;
 
 type Running = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
 
+/// The commit of a release's build. scripts/dist.sh sets it.
+const COMMIT: Option<&str> = option_env!("LITEK8S_GIT_COMMIT");
 /// The fewest threads that serve requests, since one of them may be busy with a long list.
 const LEAST_THREADS: usize = 2;
 
@@ -34,8 +36,7 @@ fn main() -> ExitCode {
     if let Some(code) = litek8s_runtime::supervisor::main() {
         return code;
     }
-    // scripts/dist.sh sets it.
-    litek8s_apiserver::version::set_commit(option_env!("LITEK8S_GIT_COMMIT").unwrap_or_default());
+    litek8s_apiserver::version::set_commit(COMMIT.unwrap_or_default());
     // Installed before any use of TLS, so that all libraries find the same provider.
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         return fail(&anyhow::anyhow!("a TLS provider was installed before"));
@@ -192,6 +193,7 @@ async fn exit_when_replaced() {
 
 fn print_version(format: Format) -> anyhow::Result<()> {
     let (version, kubernetes) = (env!("CARGO_PKG_VERSION"), litek8s_apiserver::version::git_version());
-    let json = serde_json::json!({"version": version, "kubernetes": kubernetes});
-    Ok(format.print(format!("litek8s {version} (Kubernetes {kubernetes})\n"), &json)?)
+    let json = serde_json::json!({"version": version, "kubernetes": kubernetes, "commit": COMMIT});
+    let commit = COMMIT.map(|commit| format!("commit {commit}\n")).unwrap_or_default();
+    Ok(format.print(format!("litek8s {version} (Kubernetes {kubernetes})\n{commit}"), &json)?)
 }
