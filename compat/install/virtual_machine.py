@@ -40,6 +40,12 @@ KERNEL_OPTIONS = (
 )
 
 
+def tsc_khz() -> int:
+    """The rate of the host's TSC, which a guest reads. On a busy host the guest can miscalibrate it twentyfold."""
+    lines = Path("/proc/cpuinfo").read_text().splitlines()
+    return next((int(float(line.split(":")[1]) * 500) for line in lines if line.startswith("bogomips")), 0)
+
+
 @dataclass(frozen=True)
 class Host:
     name: str
@@ -132,6 +138,8 @@ class Machine:
         make_initramfs(root, self._file("initramfs"))
         kernel = next((root / "boot").glob("vmlinuz-*"))
         emulator, console = ARM64 if "arm64" in kernel.name else X86_64
+        if "arm64" not in kernel.name:
+            kernel_options += f" tsc_early_khz={tsc_khz()}"
         ends = f"local.path={self._file('cable')},remote.path={self._directory}/{router.name}.cable"
         link = f"tap,ifname={tap},script=no,downscript=no" if tap else f"dgram,local.type=unix,remote.type=unix,{ends}"
         options = [
