@@ -1,6 +1,7 @@
 //! A replica: a server's copy of the cluster's state, and the interface to read and change it. This module opens and
 //! stops replicas, reports their status and finds the leader; its submodules each extend [`Replica`] by one task.
 
+mod alone;
 mod batching;
 mod elections;
 mod history;
@@ -210,14 +211,19 @@ impl Replica {
         replica.start(&config, &storage).await?;
         let (inner, lease) = (Arc::downgrade(&replica.inner), config.timers.election_max);
         let (timing, witness) = (replica.run_timers(config.timers), config.witness);
-        let leadership = replica.leadership();
+        let (leadership, metrics) = (replica.leadership(), replica.inner.raft.server_metrics());
         let giving_way = give_way(inner.clone(), written);
         let keeping = keep_space(inner.clone(), replica.leadership(), config.segment_size);
         let watcher = spawn(async move {
             let watching = async {
                 match witness {
                     true => stand_in(inner, lease).await,
-                    false => watch_disk(inner, leadership, lease * 2).await,
+                    false => {
+                        alone::unless_alone(metrics, || {
+                            watch_disk(inner.clone(), leadership.clone(), lease * 2)
+                        })
+                        .await
+                    }
                 }
             };
             let working = async { tokio::join!(biased; timing, watching, keeping) };
@@ -235,15 +241,22 @@ impl Replica {
     fn run_timers(&self, timers: Timers) -> impl Future<Output = ()> + use<> {
         let (inner, mut leadership) = (Arc::downgrade(&self.inner), self.leadership());
         let (uptime, witness) = (self.inner.network.uptime.clone(), self.inner.witness);
+        let metrics = self.inner.raft.server_metrics();
         async move {
+            let run = || async {
+                tokio::select! {
+                    biased;
+                    () = uptime.run() => {}
+                    () = leading::lead(inner.clone(), timers.heartbeat) => {}
+                    () = probing::probe_members(inner.clone(), timers.heartbeat) => {}
+                    // Full servers come first; see `stand_in`.
+                    () = elections::run_timer(inner.clone(), timers), if !witness => {}
+                }
+            };
             tokio::select! {
                 biased;
                 () = async { while leadership.changed().await.is_ok() {} } => {}
-                () = uptime.run() => {}
-                () = leading::lead(inner.clone(), timers.heartbeat) => {}
-                () = probing::probe_members(inner.clone(), timers.heartbeat) => {}
-                // Full servers come first; see `stand_in`.
-                () = elections::run_timer(inner.clone(), timers), if !witness => {}
+                () = alone::unless_alone(metrics, run) => {}
             }
         }
     }

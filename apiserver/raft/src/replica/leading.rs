@@ -21,17 +21,14 @@ use crate::types::RaftVote;
 /// The least time between two transfers because of this server's line.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs for as long as the replica exists.
+/// Runs for as long as the replica exists and is not [alone](super::alone).
 pub(super) async fn lead(weak: Weak<Inner>, heartbeat: Duration) {
     let mut next_transfer = Instant::now();
     loop {
         sleep(heartbeat).await;
         let Some(replica) = weak.upgrade().map(|inner| Replica { inner }) else { return };
-        let Inner { network, raft, sole_voter, .. } = &*replica.inner;
+        let Inner { network, raft, .. } = &*replica.inner;
         let Some(term) = replica.elected_term() else { continue };
-        if sole_voter.load(Ordering::SeqCst) && replica.members().len() == 1 {
-            continue;
-        }
         let (voters, now) = (network.voters(), network.uptime.now());
         if !is_quorum(&voters, |id| network.paths().is_reachable(id, now)) {
             replica.step_down(term).await;

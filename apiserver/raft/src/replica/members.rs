@@ -25,8 +25,8 @@ const HAND_OVER: Duration = Duration::from_secs(5);
 impl Replica {
     /// The members that this server knows of, witnesses and learners included.
     pub fn members(&self) -> Vec<Peer> {
-        let metrics = self.inner.raft.metrics().borrow_watched().clone();
-        metrics.membership_config.nodes().map(|(id, node)| Peer::of(*id, node)).collect()
+        let membership = self.inner.raft.metrics().borrow_watched().membership_config.clone();
+        membership.nodes().map(|(id, node)| Peer::of(*id, node)).collect()
     }
 
     /// The node ids of the voters. During a membership change (joint consensus) only servers that are voters in both

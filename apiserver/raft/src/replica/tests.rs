@@ -475,3 +475,14 @@ async fn the_storage_passes_the_suite_of_openraft_in_memory() {
 async fn the_storage_passes_the_suite_of_openraft_on_files() {
     Suite::test_all(Builder(Flushing::Thread)).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_only_member_runs_no_timers_and_still_leads() {
+    let replica = Replica::open(in_memory(&MemoryDisk::new())).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let before = replica.inner.network.uptime.now();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(replica.inner.network.uptime.now(), before);
+    assert!(replica.status().in_touch);
+    assert!(matches!(replica.propose(create("a"), None).await, Ok(Outcome::Created(_))));
+}
