@@ -11,7 +11,6 @@ use crate::key::{GroupResource, ObjectKey, Revision};
 use crate::object::Object;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::{Recall, Sessions};
-use crate::snapshot::TAIL_BYTES;
 use crate::view::View;
 
 /// All objects, their history and the sessions. A clone is cheap and independent of the original.
@@ -55,10 +54,12 @@ impl Store {
 
     /// Drops at most `max` of the history's events up to `revision`, oldest first, and returns their number.
     ///
-    /// The newest 4 MiB stay however old they are. So a quiet cluster keeps a long history, and a snapshot is the same as
-    /// without this call. A watch of a resource expires only if an event of that resource is dropped that it has not read.
+    /// The newest 256 KiB stay however old they are, so that a quiet cluster keeps a longer history. A watch of a resource
+    /// expires only if an event of that resource is dropped that it has not read.
     pub fn expire_history(&mut self, revision: Revision, max: usize) -> usize {
-        self.history.expire(revision, max, TAIL_BYTES)
+        // The objects of a burst lie all over the heap, and each that stays keeps a page of the allocator in use.
+        const MIN_BYTES: usize = 256 << 10;
+        self.history.expire(revision, max, MIN_BYTES)
     }
 
     /// Frees what the history remembers of other resources than these, once they have no objects and no events.

@@ -23,18 +23,19 @@ fn snapshot(store: &Store) -> Vec<u8> {
 }
 
 #[test]
-fn old_events_are_freed_except_for_the_newest_megabytes() {
+fn old_events_are_freed_except_for_the_newest() {
     let mut store = Store::new(Limits { frame_interval: 1, frames: 1000, ..Limits::default() });
     churn(&mut store, "pods", 50);
-    let (before, first) =
-        (snapshot(&store), Arc::downgrade(&store.view().events_after(0, 1).unwrap()[0].object));
+    let first = Arc::downgrade(&store.view().events_after(0, 1).unwrap()[0].object);
     assert_eq!([3, 9, 9].map(|max| store.expire_history(10, max)), [3, 7, 0]);
     assert!(first.upgrade().is_none());
     assert!(store.view().at(10).is_ok() && store.view().at(9).is_err());
     store.expire_history(store.revision(), usize::MAX);
     let view = store.view();
-    assert_eq!(view.events_after(view.oldest_event() - 1, 100).unwrap().len(), 41);
-    assert!(snapshot(&store) == before, "the snapshot depends on when a server expired its history");
+    assert_eq!(view.events_after(view.oldest_event() - 1, 100).unwrap().len(), 3);
+    let restored =
+        Store::decode(crate::codec::Reader::new(snapshot(&store).into()), Limits::default()).unwrap().view();
+    assert_eq!((restored.revision(), restored.oldest_event()), (view.revision(), view.oldest_event()));
 }
 
 #[test]
