@@ -6,6 +6,8 @@ mod room;
 mod rule;
 mod special;
 
+use std::sync::LazyLock;
+
 use serde_json::{Map, Value};
 
 use crate::schema::{Property, Schema, SchemaRef, Type};
@@ -19,8 +21,9 @@ const ROWS: &str = include_str!("types/defaults.txt");
 
 /// The default rules of a type, in the order of the table.
 pub(crate) fn rules(ty: &str) -> Vec<DefaultRule> {
-    let rows = ROWS.lines().filter_map(|line| line.strip_prefix(ty)?.strip_prefix(' '));
-    rows.filter_map(DefaultRule::parse).collect()
+    static BY_TYPE: LazyLock<Vec<(&str, &str)>> =
+        LazyLock::new(|| ROWS.lines().filter_map(|line| line.split_once(' ')).collect());
+    BY_TYPE.iter().filter(|(of, _)| *of == ty).filter_map(|(_, row)| DefaultRule::parse(row)).collect()
 }
 
 /// Sets the defaults of all absent fields, those of outer objects first. Only for values of bounded size;

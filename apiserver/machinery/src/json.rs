@@ -1,6 +1,7 @@
 //! Writes JSON, and reads parts of it without building a tree of the whole. Only what the server wrote itself is read
 //! here: text that is skipped is not validated. Request bodies go through [`crate::decode`].
 
+mod blocks;
 mod projection;
 mod scanner;
 mod write;
@@ -8,8 +9,9 @@ mod write;
 use std::borrow::Cow;
 use std::ops::Range;
 
+pub(crate) use blocks::unquoted;
 pub use projection::Projection;
-pub(crate) use scanner::{Scanner, end_of_string};
+pub(crate) use scanner::Scanner;
 pub use write::to_vec;
 
 /// The position of the value of a top-level field; `None` if the text is not an object with that field.

@@ -14,7 +14,7 @@ use crate::gvk::{GroupVersion, GroupVersionKind};
 use crate::schema::{Schema, TypeName};
 use varint::{Field, Fields};
 
-pub use transcode::{ENVELOPE_END, envelope, list_start, transcode};
+pub use transcode::{ENVELOPE_END, envelope, envelope_start, list_start, transcode};
 pub use write::{encode, put_watch_event, to_protobuf, watch_event_start};
 
 /// The prefix of every body in protobuf.

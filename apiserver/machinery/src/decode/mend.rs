@@ -63,22 +63,13 @@ fn status_default(resource: &Resource) -> Option<&Value> {
 
 /// Whether compact JSON has a `null`, a number with a fraction, or an empty time.
 fn is_suspect(json: &[u8]) -> bool {
-    let mut rest = json;
-    while let Some(start) = rest.iter().position(|byte| matches!(byte, b'"' | b'n' | b'.')) {
-        let [b'"', text @ ..] = &rest[start..] else { return true };
-        let Some(end) = crate::json::end_of_string(text, 0).map(|after| after - 1) else { return false };
-        rest = &text[end + 1..];
-        let names_time =
-            || [&b"Time"[..], b"Timestamp", b"At", b"timeAdded"].iter().any(|s| text[..end].ends_with(s));
-        if rest.starts_with(b":\"\"") && names_time() {
-            return true;
-        }
-        // Most pods have these, and they are optional.
-        if matches!(&text[..end], b"lastProbeTime" | b"creationTimestamp") {
-            rest = rest.strip_prefix(b":null").unwrap_or(rest);
-        }
-    }
-    false
+    // Most pods have these, and they are optional.
+    let optional = [&br#""lastProbeTime":"#[..], br#""creationTimestamp":"#];
+    let is_optional = |at: usize| json[at] == b'n' && optional.iter().any(|key| json[..at].ends_with(key));
+    let suffixes = [&b"Time"[..], b"Timestamp", b"At", b"timeAdded"];
+    let names_time = |end: usize| suffixes.iter().any(|suffix| json[..end].ends_with(suffix));
+    !crate::json::unquoted(json, *b"n.").all(is_optional)
+        || memchr::memmem::find_iter(json, br#"":"""#).any(names_time)
 }
 
 fn repair(schema: &Schema, value: &mut Value) -> bool {

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
+use super::blocks::container_length;
+
 /// The deepest nesting that is entered, as in `serde_json`.
 const MAX_DEPTH: u8 = 128;
 
@@ -96,7 +98,7 @@ impl<'a> Scanner<'a> {
         let (bytes, start) = (self.text.as_bytes(), self.at);
         self.at = match first {
             b'"' => end_of_string(bytes, start + 1)?,
-            b'{' | b'[' => end_of_container(bytes, start)?,
+            b'{' | b'[' => start + container_length(bytes.get(start..)?)?,
             _ => {
                 let rest = bytes.get(start..)?;
                 let ends = |byte: &u8| matches!(byte, b',' | b'}' | b']' | ..=b' ');
@@ -107,24 +109,8 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The offset after the bracket that closes the one at `at`.
-fn end_of_container(bytes: &[u8], mut at: usize) -> Option<usize> {
-    let mut depth = 0_usize;
-    loop {
-        let byte = *bytes.get(at)?;
-        at += 1;
-        match byte {
-            b'"' => at = end_of_string(bytes, at)?,
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' if depth <= 1 => return Some(at),
-            b'}' | b']' => depth -= 1,
-            _ => {}
-        }
-    }
-}
-
 /// The offset after the quote that ends the string in which `at` lies.
-pub(crate) fn end_of_string(bytes: &[u8], mut at: usize) -> Option<usize> {
+fn end_of_string(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {
         at = quote_or_backslash(bytes, at)?;
         if bytes.get(at) == Some(&b'"') {

@@ -64,7 +64,7 @@ fn fields(out: &mut Writer, sections: &[(&'static str, Section<'_>)]) {
             Section::Object(sections) => out.object(|out| fields(out, sections)),
             Section::Texts(texts) => out.object(|out| {
                 for (name, text) in *texts {
-                    out.key(name).raw(text);
+                    out.name(name).raw(text);
                 }
             }),
         }

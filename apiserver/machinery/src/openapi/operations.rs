@@ -1,5 +1,7 @@
 //! One operation of a path: its parameters, body and responses, and the extensions that name its action and kind.
 
+use std::sync::OnceLock;
+
 use super::dialect::Dialect;
 use super::names::{list_name, model_name, resource_name};
 use super::paths::kind_marker;
@@ -142,19 +144,10 @@ impl<'a> Operation<'a> {
     }
 
     fn parameters(&self, out: &mut Writer, dialect: Dialect) {
-        let rows: Vec<&(&str, &str, &str)> = match self.verb {
-            "list" => LIST.iter().collect(),
-            "create" | "update" => WRITE.iter().collect(),
-            "patch" => WRITE.iter().chain(std::iter::once(&FORCE)).collect(),
-            "delete" => DELETE.iter().collect(),
-            "deletecollection" => {
-                DELETE.iter().chain(LIST.iter()).filter(|(name, ..)| *name != "watch").collect()
-            }
-            _ => Vec::new(),
-        };
+        let query = query_parameters(self.verb, dialect);
         let body = if dialect == Dialect::V2 { self.body_model() } else { None };
         // Clients that decode the document into structs and encode it again lose an empty list, so it is left out.
-        if rows.is_empty() && body.is_none() {
+        if query.is_none() && body.is_none() {
             return;
         }
         out.key("parameters").array(|out| {
@@ -166,9 +159,7 @@ impl<'a> Operation<'a> {
                     self.require_body(out);
                 });
             }
-            for (name, ty, text) in rows {
-                dialect.parameter(out, name, "query", ty, text);
-            }
+            query.iter().for_each(|text| out.raw(text));
         });
     }
 
@@ -254,8 +245,28 @@ impl<'a> Operation<'a> {
     }
 }
 
+/// The query parameters of a verb as the items of an array. They are the same for all resources, and half of their paths.
+fn query_parameters(verb: &str, dialect: Dialect) -> Option<&'static str> {
+    static TEXTS: [[OnceLock<String>; 5]; 2] = [const { [const { OnceLock::new() }; 5] }; 2];
+    let (slot, parts): (usize, [&[_]; 2]) = match verb {
+        "list" => (0, [&LIST, &[]]),
+        "create" | "update" => (1, [&WRITE, &[]]),
+        "patch" => (2, [&WRITE, &[FORCE]]),
+        "delete" => (3, [&DELETE, &[]]),
+        // Without `watch`.
+        "deletecollection" => (4, [&DELETE, &LIST[..LIST.len() - 1]]),
+        _ => return None,
+    };
+    let write = |out: &mut Writer| {
+        for (name, ty, text) in parts.into_iter().flatten() {
+            dialect.parameter(out, name, "query", ty, text);
+        }
+    };
+    Some(TEXTS[dialect as usize][slot].get_or_init(|| Writer::items_of(write)))
+}
+
 /// The field `content` of version 3: one schema in several media types.
-fn content(out: &mut Writer, types: &[&str], model: &str) {
+fn content(out: &mut Writer, types: &[&'static str], model: &str) {
     out.key("content").object(|out| {
         for ty in types {
             out.key(ty).object(|out| out.key("schema").object(|out| Dialect::V3.reference(out, model)));

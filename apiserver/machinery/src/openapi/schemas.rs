@@ -248,7 +248,7 @@ impl Schemas {
                 }
                 let position =
                     if in_junctor { Position::FieldOfJunctor(property) } else { Position::Field(property) };
-                out.key(name).object(|out| self.property(out, property, position));
+                out.name(name).object(|out| self.property(out, property, position));
             }
         });
     }

@@ -12,6 +12,13 @@ impl Writer {
         Self::text_with_capacity(1024, fields)
     }
 
+    /// The text of these items, without the brackets of their array.
+    pub(super) fn items_of(items: impl FnOnce(&mut Self)) -> String {
+        let mut writer = Self(String::new());
+        items(&mut writer);
+        writer.0
+    }
+
     /// Like [`Self::text_of`], with room for so many bytes.
     pub(super) fn text_with_capacity(bytes: usize, fields: impl FnOnce(&mut Self)) -> String {
         let mut writer = Self(String::with_capacity(bytes));
@@ -19,8 +26,17 @@ impl Writer {
         writer.0
     }
 
-    /// Begins a field. Its value is written next.
-    pub(super) fn key(&mut self, name: &str) -> &mut Self {
+    /// Begins a field whose name needs no escapes. Its value is written next.
+    #[inline]
+    pub(super) fn key(&mut self, keyword: &'static str) -> &mut Self {
+        self.raw("\"");
+        self.0.push_str(keyword);
+        self.0.push_str("\":");
+        self
+    }
+
+    /// Like [`Self::key`] for any name.
+    pub(super) fn name(&mut self, name: &str) -> &mut Self {
         self.string(name);
         self.0.push(':');
         self
@@ -64,6 +80,7 @@ impl Writer {
     }
 
     /// A value that is JSON text already.
+    #[inline]
     pub(super) fn raw(&mut self, json: &str) {
         if !matches!(self.0.as_bytes().last(), None | Some(b'{' | b'[' | b':')) {
             self.0.push(',');
@@ -112,7 +129,7 @@ mod tests {
         #[test]
         fn any_text_is_read_back(text in r#"([a-z]{0,40}[\x00-\x1f"\\\[{:,é𝄞]?){0,6}"#) {
             let written = Writer::text_of(|out| {
-                out.key(&text).array(|out| {
+                out.name(&text).array(|out| {
                     out.string(&text);
                     out.object(|_| {});
                     out.value(json!([text]));

@@ -1,6 +1,6 @@
 //! JSON merge patch (RFC 7386): objects merge, `null` deletes, everything else replaces.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::{MAX_DEPTH, PatchError, depth};
 
@@ -11,26 +11,15 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     if depth(patch) > MAX_DEPTH {
         return Err(PatchError::Malformed(format!("the patch is nested deeper than {MAX_DEPTH} levels")));
     }
-    let mut next = current.clone();
-    merge(&mut next, patch);
-    Ok(next)
+    Ok(merged(Some(current), patch))
 }
 
-/// Merges in place. With a copy at each level, the deepest value could be copied a hundred times.
-fn merge(current: &mut Value, patch: &Value) {
-    let Value::Object(changes) = patch else {
-        *current = patch.clone();
-        return;
-    };
-    if !current.is_object() {
-        *current = Value::Object(Map::new());
-    }
-    let Some(fields) = current.as_object_mut() else { return };
-    for (name, change) in changes {
-        if change.is_null() {
-            fields.remove(name);
-        } else {
-            merge(fields.entry(name.as_str()).or_insert(Value::Null), change);
-        }
-    }
+/// Copies each value once, and none that the patch replaces.
+fn merged(current: Option<&Value>, patch: &Value) -> Value {
+    let Value::Object(changes) = patch else { return patch.clone() };
+    let fields = current.and_then(Value::as_object);
+    let kept = fields.into_iter().flatten().filter(|(name, _)| !changes.contains_key(*name));
+    let changed = changes.iter().filter(|(_, change)| !change.is_null());
+    let changed = changed.map(|(name, change)| (name, merged(fields.and_then(|it| it.get(name)), change)));
+    kept.map(|(name, value)| (name, value.clone())).chain(changed).collect()
 }

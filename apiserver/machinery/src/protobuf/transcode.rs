@@ -49,7 +49,8 @@ pub fn list_start(api_version: &str, kind: &str, metadata: &Value, items_length:
     out
 }
 
-fn envelope_start(api_version: &str, kind: &str) -> Vec<u8> {
+/// What precedes the object in its [`envelope`].
+pub fn envelope_start(api_version: &str, kind: &str) -> Vec<u8> {
     let mut type_meta = Vec::new();
     put_bytes(&mut type_meta, 1, api_version.as_bytes());
     put_bytes(&mut type_meta, 2, kind.as_bytes());

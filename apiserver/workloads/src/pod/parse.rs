@@ -137,8 +137,8 @@ struct Terminated {
 
 impl Summary {
     pub(crate) fn parse(object: &Object) -> Self {
-        let pod: Pod =
-            serde_json::from_str(str::from_utf8(&object.json).unwrap_or_default()).unwrap_or_default();
+        let json = litek8s_machinery::json::without_managed_fields(&object.json);
+        let pod: Pod = serde_json::from_str(str::from_utf8(&json).unwrap_or_default()).unwrap_or_default();
         let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
         let annotations = pod.metadata.annotations.unwrap_or_default();
         let node_name = text(&spec.node_name);
