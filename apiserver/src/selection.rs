@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use litek8s_machinery::selector::{FieldSelector, LabelSelector, Operator, SelectorError};
 use litek8s_machinery::status::Status;
-use litek8s_store::{GroupResource, Meta, Object, ObjectKey, View};
+use litek8s_store::{Meta, Object, ObjectKey, View};
 
 use crate::api::registry::Served;
 use crate::node_index::{self, NODE_NAME, NodeIndex};
 use crate::request::RequestInfo;
 use crate::response::{Failure, Form, Media};
-use crate::watch_cache::{SelectableFields, Term, Trigger};
+use crate::watch_cache::{IndexKey, SelectableFields, Term, Trigger};
 
 const NAME: &str = "metadata.name";
 const NAMESPACE: &str = "metadata.namespace";
@@ -91,18 +91,44 @@ impl Selection {
         &self,
         nodes: &NodeIndex,
         view: &'a View,
-        resource: &GroupResource,
+        served: &Served,
         namespace: Option<&str>,
     ) -> Option<Vec<&'a Arc<Object>>> {
+        let resource = &served.key;
         let scope = if self.namespaced { namespace } else { Some("") };
         if let (Some(name), Some(namespace)) = (self.fields.exact(NAME), scope) {
             return Some(view.get(&ObjectKey::new(resource.clone(), namespace, name)).into_iter().collect());
         }
         let node =
             self.fields.exact(NODE_NAME).filter(|node| !node.is_empty() && *resource == node_index::pods());
-        let mut pods = nodes.pods(view, node?);
-        pods.retain(|pod| namespace.is_none_or(|only| *pod.key.namespace == *only));
-        Some(pods)
+        let mut objects = match node {
+            Some(node) => nodes.pods(view, node),
+            // Indices read the stored object.
+            None if self.served.is_some() => return None,
+            None => self.equalities().find_map(|(key, value)| served.indices().get(view, key, value))?,
+        };
+        objects.retain(|object| namespace.is_none_or(|only| *object.key.namespace == *only));
+        Some(objects)
+    }
+
+    /// The labels and selectable fields that must have one value.
+    fn equalities(&self) -> impl Iterator<Item = (IndexKey, &str)> {
+        let labels = self.label_equalities().map(|(name, value)| (IndexKey::Label(name.to_owned()), value));
+        let terms = self.fields.terms().iter().filter(|term| !term.negated);
+        labels.chain(
+            terms.filter_map(|term| {
+                Some((IndexKey::Field(self.selectable.index(&term.field)?), &*term.value))
+            }),
+        )
+    }
+
+    fn label_equalities(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.labels.requirements().iter().filter_map(|requirement| {
+            let is_equality =
+                matches!(requirement.operator, Operator::Equals | Operator::DoubleEquals | Operator::In);
+            let [value] = requirement.values.as_slice() else { return None };
+            is_equality.then_some((&*requirement.key, &**value))
+        })
     }
 
     /// An equality that all selected objects have, the one that is likely to hold for the fewest; `None` if there is
@@ -111,12 +137,7 @@ impl Selection {
         let field = |label: &str| {
             Some(Term::Field(self.selectable.index(label)?, self.fields.exact(label)?.as_bytes()))
         };
-        let label = self.labels.requirements().iter().find_map(|requirement| {
-            let is_equality =
-                matches!(requirement.operator, Operator::Equals | Operator::DoubleEquals | Operator::In);
-            let [value] = requirement.values.as_slice() else { return None };
-            is_equality.then_some(Term::Label(&requirement.key, value))
-        });
+        let label = self.label_equalities().next().map(|(name, value)| Term::Label(name, value));
         let namespace = namespace.or_else(|| self.fields.exact(NAMESPACE));
         let of_content = field(NODE_NAME)
             .or(label)

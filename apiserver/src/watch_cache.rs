@@ -1,11 +1,12 @@
 //! What lists and watches compute once for a revision of an object, and then share: its other encodings, its selectable
-//! fields, and which watchers an event concerns.
+//! fields, and which watchers an event concerns. [`index`] finds objects by those fields.
 //!
 //! An entry is kept with its object and freed with it, so nothing here is ever out of date, and no encoding of a Secret
 //! outlives the stored one. All entries of the process fit [`LARGE_BYTES`] and [`SMALL_BYTES`]. The oldest make room, and
 //! are computed again when they are needed.
 
 mod fields;
+mod index;
 mod subscriptions;
 
 use std::collections::VecDeque;
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use litek8s_store::Object;
 
 pub(crate) use fields::SelectableFields;
+pub(crate) use index::{Index, IndexKey, Indices};
 pub(crate) use subscriptions::{Subscription, Subscriptions, Term, Trigger};
 
 /// The budget for encodings of whole objects.

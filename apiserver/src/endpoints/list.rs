@@ -86,7 +86,7 @@ impl Start {
         let namespace = Some(call.namespace()).filter(|n| !n.is_empty());
         let mut page = Page::default();
         let everything = selection.is_everything();
-        let indexed = selection.indexed(&call.api.authorizer.node_index, &self.view, resource, namespace);
+        let indexed = selection.indexed(&call.api.authorizer.node_index, &self.view, &call.served, namespace);
         if indexed.is_none() && self.after.is_none() {
             selection.prefetch(self.view.list(resource, namespace))?;
         }

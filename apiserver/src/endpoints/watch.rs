@@ -32,7 +32,7 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
         _ if with_existing => {
             let view = storage::not_older_than(replica, revision).await?;
             let nodes = &call.api.authorizer.node_index;
-            let objects = match selection.indexed(nodes, &view, &call.served.key, namespace.as_deref()) {
+            let objects = match selection.indexed(nodes, &view, &call.served, namespace.as_deref()) {
                 Some(objects) => objects.into_iter().cloned().collect(),
                 None => view.list(&call.served.key, namespace.as_deref()).cloned().collect(),
             };

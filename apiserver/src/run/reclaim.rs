@@ -1,5 +1,5 @@
-//! Frees what a server holds for objects that are gone: old events of the history, their cached encodings, and the
-//! series of metrics that name them. Each server does so on its own, and never writes for it.
+//! Frees what a server holds for objects that are gone: old events of the history, their cached encodings, unused
+//! indices, and the series of metrics that name them. Each server does so on its own, and never writes for it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -31,6 +31,7 @@ pub(super) async fn run(api: Arc<Api>, stop: CancellationToken) {
             let served: BTreeSet<_> =
                 api.registry.table().resources().map(|served| served.key.clone()).collect();
             api.replica.forget_resources_except(&served);
+            api.registry.table().resources().for_each(|served| served.remove_unused_indices());
             watch_cache::remove_freed();
             remove_series(&api);
             sleep(INTERVAL).await;

@@ -14,7 +14,7 @@ use serde_json::Value;
 const END: u8 = 0xff;
 
 /// The selectable fields of a resource, other than name and namespace.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SelectableFields {
     fields: Vec<Field>,
     projection: Projection,

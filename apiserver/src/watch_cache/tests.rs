@@ -193,3 +193,26 @@ fn the_entries_of_freed_objects_are_removed_and_no_others() {
     [8, 9].into_iter().for_each(|tag| budget.insert(&objects[0], tag, Bytes::new(), 100));
     assert_eq!([7, 8, 9].map(|tag| get(&objects[0], tag).is_some()), [true; 3]);
 }
+
+#[test]
+fn an_index_answers_from_the_second_list_on_for_rare_values_until_it_is_unused() {
+    let mut store = Store::new(Limits::default());
+    (0..=u8::MAX).for_each(|pod| write(&mut store, pod, if pod < 3 { 1 } else { 2 }, pod == 0));
+    let resource = builtin().iter().find(|resource| *resource.plural == *"pods").unwrap();
+    let (indices, view) = (Indices::new(pods(), Arc::new(SelectableFields::of(resource))), store.view());
+    let on_node = |node| indices.get(&view, IndexKey::Field(0), node).map(|pods| pods.len());
+    let labelled =
+        |name: &str| indices.get(&view, IndexKey::Label(name.to_owned()), "true").map(|pods| pods.len());
+    assert_eq!(["n1", "n1", "n3", "n2", ""].map(on_node), [None, Some(3), Some(0), None, None]);
+    assert_eq!(["on", "on"].map(labelled), [None, Some(1)]);
+
+    indices.remove_unused();
+    assert_eq!(on_node("n1"), Some(3));
+    indices.remove_unused();
+    assert_eq!((on_node("n1"), labelled("on")), (Some(3), None));
+
+    let answers = (0..20)
+        .map(|number| format!("other-{number}"))
+        .filter(|name| labelled(name).or(labelled(name)).is_some());
+    assert_eq!(answers.count(), 6, "eight indices at most");
+}

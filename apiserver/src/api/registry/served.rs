@@ -24,7 +24,7 @@ use crate::api::strategy::Strategy;
 use crate::metrics::RequestLabels;
 use crate::request::RequestInfo;
 use crate::response::Failure;
-use crate::watch_cache::{SelectableFields, Subscriptions};
+use crate::watch_cache::{Indices, SelectableFields, Subscriptions};
 
 /// The [`Served::id`] of the next resource.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
@@ -45,6 +45,7 @@ pub struct Served {
     id: u64,
     selectable: OnceLock<Arc<SelectableFields>>,
     subscriptions: OnceLock<Arc<Subscriptions>>,
+    indices: OnceLock<Indices>,
     rows: OnceLock<RowPrinter>,
     /// The `kind` as it stands in stored JSON.
     kind_field: Vec<u8>,
@@ -87,6 +88,7 @@ impl Served {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             selectable: OnceLock::new(),
             subscriptions: OnceLock::new(),
+            indices: OnceLock::new(),
             rows: OnceLock::new(),
             kind_field: format!("\"kind\":{},", Value::from(&*resource.kind)).into_bytes(),
             resource,
@@ -108,6 +110,16 @@ impl Served {
     pub(crate) fn subscriptions(&self) -> &Arc<Subscriptions> {
         let new = || Arc::new(Subscriptions::new(self.key.clone(), self.selectable().clone()));
         self.subscriptions.get_or_init(new)
+    }
+
+    /// The indices for lists that select some of the objects.
+    pub(crate) fn indices(&self) -> &Indices {
+        self.indices.get_or_init(|| Indices::new(self.key.clone(), self.selectable().clone()))
+    }
+
+    /// Frees the indices that no list has used since the last call.
+    pub(crate) fn remove_unused_indices(&self) {
+        self.indices.get().into_iter().for_each(Indices::remove_unused);
     }
 
     /// Whether this version serves the object exactly as it is stored. The object remembers a yes.

@@ -230,3 +230,33 @@ async fn the_parts_of_the_control_plane_say_how_they_are() {
     assert_eq!(server.get(&format!("{path}/none")).await.code, 404);
     assert_eq!(server.delete(&format!("{path}/scheduler"), Value::Null).await.code, 405);
 }
+
+#[tokio::test]
+async fn a_repeated_list_by_an_equality_follows_changes_and_keeps_its_pages() {
+    let server = Server::start().await;
+    let maps = (0..300).map(|number| (format!("m{number:03}"), json!({"shard": (number % 100).to_string()})));
+    futures::future::join_all(maps.map(async |(name, labels)| server.config_map(&name, labels).await)).await;
+    let other = json!({"metadata": {"name": "other", "labels": {"shard": "7"}}});
+    server.post("/api/v1/namespaces/kube-system/configmaps", other).await;
+    let path = format!("{MAPS}?labelSelector=shard%3D7");
+    for _ in 0..3 {
+        assert_eq!(names(&server.get(&path).await.body), ["m007", "m107", "m207"]);
+    }
+    let first = server.get(&format!("{path}&limit=1")).await.body;
+    for (name, shard) in [("m107", "8"), ("m050", "7")] {
+        let patch = json!({"metadata": {"labels": {"shard": shard}}});
+        server.patch(&format!("{MAPS}/{name}"), "application/merge-patch+json", patch).await;
+    }
+    assert_eq!(names(&server.get(&path).await.body), ["m007", "m050", "m207"]);
+    assert_eq!(
+        names(&server.get(&format!("{path}&fieldSelector=metadata.name!%3Dm050")).await.body),
+        ["m007", "m207"]
+    );
+    let rest = server
+        .get(&format!("{path}&continue={}", first["metadata"]["continue"].as_str().unwrap()))
+        .await
+        .body;
+    assert_eq!((names(&first), names(&rest)), (vec!["m007"], vec!["m107", "m207"]));
+    let everywhere = server.get("/api/v1/configmaps?labelSelector=shard%3D7").await.body;
+    assert_eq!(names(&everywhere), ["m007", "m050", "m207", "other"]);
+}
