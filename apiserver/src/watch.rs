@@ -146,6 +146,9 @@ impl Watch {
 
     fn write_existing(&mut self, out: &mut BytesMut) {
         let Some(existing) = self.existing.as_mut() else { return };
+        // A frame that grows is copied each time.
+        let sizes = existing.as_slice().iter().take(4).map(|object| object.json.len());
+        out.reserve(sizes.sum::<usize>().min(2 * FRAME));
         for object in existing.by_ref() {
             match self.selection.matches(&object) {
                 Ok(true) => self.writer.write("ADDED", &object, out),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
-use litek8s_watch_protocol::KEEPALIVE_HEADER;
+use litek8s_watch_protocol::{KEEPALIVE_HEADER, OMIT_MANAGED_FIELDS_HEADER};
 use tokio::time::Instant;
 
 use super::Call;
@@ -42,8 +42,8 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
         _ => (storage::newest(replica).await?.revision(), Vec::new()),
     };
     selection.prefetch(&existing)?;
-    let keepalives =
-        options.bookmarks && call.output.media == Media::Json && call.headers.contains_key(KEEPALIVE_HEADER);
+    let has_header = |name| call.output.media == Media::Json && call.headers.contains_key(name);
+    let keepalives = options.bookmarks && has_header(KEEPALIVE_HEADER);
     let timeout = options.timeout.filter(|_| !keepalives).and_then(|t| Duration::try_from(t).ok());
     let timeout = timeout.map_or_else(random_timeout, |timeout| timeout.min(MAX_TIMEOUT));
     let plan = WatchPlan {
@@ -54,6 +54,7 @@ pub(crate) async fn watch(call: &Call<'_>) -> Result<Response, Failure> {
             media: call.output.media,
             form: call.output.form,
             include: include_object(&info.query)?,
+            omits_managed_fields: has_header(OMIT_MANAGED_FIELDS_HEADER),
         },
         node_view: NodeView::requested(&call.served, call.headers, call.output),
         existing,

@@ -142,12 +142,20 @@ impl Item {
         Self([Bytes::from_static(b"{"), json.slice(version..kind.start), json.slice(kind.end..)])
     }
 
-    /// The parts, copied into one.
-    pub(crate) fn joined(&self) -> Bytes {
-        self.0.concat().into()
+    /// The parts as one, which is a copy if there are several.
+    pub(crate) fn joined(self) -> Bytes {
+        match self.0 {
+            [whole, second, third] if second.is_empty() && third.is_empty() => whole,
+            parts => parts.concat().into(),
+        }
     }
 
-    pub(super) fn len(&self) -> usize {
+    /// Appends the parts to a frame.
+    pub(crate) fn put(&self, frame: &mut BytesMut) {
+        self.0.iter().for_each(|part| frame.extend_from_slice(part));
+    }
+
+    pub(crate) fn len(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
 }
@@ -206,7 +214,7 @@ impl hyper::body::Body for ListBody {
             if !std::mem::take(&mut this.first) {
                 frame.extend_from_slice(this.separator);
             }
-            item.0.iter().for_each(|part| frame.extend_from_slice(part));
+            item.put(&mut frame);
         }
         if frame.is_empty() {
             return Poll::Ready(None);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use litek8s_machinery::status::Status;
 use litek8s_store::{Event, EventKind, Object, Revision};
 use litek8s_watch_protocol::DELTA_EVENT;
@@ -13,6 +13,7 @@ use super::{NodeView, Shape};
 use crate::api::Api;
 use crate::api::registry::Served;
 use crate::metrics::Sent;
+use crate::response::Item;
 use crate::selection::Selection;
 
 /// The annotation of the bookmark that ends the initial events.
@@ -75,7 +76,7 @@ impl Writer {
             return self.write("MODIFIED", &event.object, out);
         };
         match view.delta(&self.served, previous, &event.object) {
-            Ok(Some(delta)) => self.put(DELTA_EVENT, &delta, out),
+            Ok(Some(delta)) => self.put(DELTA_EVENT, &Item::whole(delta), out),
             Ok(None) => {}
             Err(status) => self.error(&status, out),
         }
@@ -85,7 +86,7 @@ impl Writer {
     pub(super) fn write(&mut self, kind: &str, object: &Arc<Object>, out: &mut BytesMut) {
         let Some(view) = &self.node_view else { return self.write_state(kind, object, None, out) };
         match view.object(&self.served, object) {
-            Ok(object) => self.put(kind, &object, out),
+            Ok(object) => self.put(kind, &Item::whole(object), out),
             Err(status) => self.error(&status, out),
         }
     }
@@ -119,7 +120,7 @@ impl Writer {
         }
         let first = std::mem::take(&mut self.first);
         match self.shape.encode_value(&self.served, object, first, self.api.clock.now()) {
-            Ok(object) => self.put("BOOKMARK", &object, out),
+            Ok(object) => self.put("BOOKMARK", &Item::whole(object), out),
             Err(status) => self.error(&status, out),
         }
     }
@@ -129,11 +130,11 @@ impl Writer {
         self.failed = true;
         // A Status can be encoded in every media type.
         if let Ok(status) = self.shape.written(&status.to_json()) {
-            self.put("ERROR", &status, out);
+            self.put("ERROR", &Item::whole(status), out);
         }
     }
 
-    fn put(&self, kind: &str, object: &Bytes, out: &mut BytesMut) {
+    fn put(&self, kind: &str, object: &Item, out: &mut BytesMut) {
         let before = out.len();
         self.shape.put(kind, object, out);
         self.sent.event(out.len() - before);

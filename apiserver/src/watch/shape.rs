@@ -1,14 +1,16 @@
 //! The form in which a watcher gets objects, and the framing of its events.
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, Bytes, BytesMut};
-use litek8s_machinery::protobuf;
 use litek8s_machinery::status::Status;
 use litek8s_machinery::table::IncludeObject;
+use litek8s_machinery::{json, protobuf};
 use litek8s_store::Revision;
 use serde_json::{Value, json};
 
 use crate::api::registry::{Encoder, Served};
-use crate::response::{self, Failure, Form, Media};
+use crate::response::{self, Failure, Form, Item, Media};
 
 /// The form of the objects of one watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub(crate) struct Shape {
     pub(crate) form: Form,
     /// What the rows of a table include of their objects.
     pub(crate) include: IncludeObject,
+    /// Whether the client of a watch in JSON has asked for objects without their `managedFields`.
+    pub(crate) omits_managed_fields: bool,
 }
 
 impl Shape {
@@ -30,10 +34,21 @@ impl Shape {
         revision: Revision,
         first: bool,
         now: jiff::Timestamp,
-    ) -> Result<Bytes, Failure> {
-        let Form::Table(version) = self.form else { return object.body(self.media, self.form) };
-        let columns = first.then_some(&*served.resource);
-        Ok(response::table_of_one(version, columns, revision, &object.row(self.include, now)?))
+    ) -> Result<Item, Failure> {
+        match self.form {
+            Form::Table(version) => {
+                let (columns, row) = (first.then_some(&*served.resource), object.row(self.include, now)?);
+                Ok(Item::whole(response::table_of_one(version, columns, revision, &row)))
+            }
+            form if self.omits_managed_fields => {
+                let body = object.body(self.media, form)?;
+                Ok(Item::whole(match json::without_managed_fields(&body) {
+                    Cow::Owned(shorter) => shorter.into(),
+                    Cow::Borrowed(_) => body,
+                }))
+            }
+            Form::Object | Form::Partial | Form::PartialList => object.body_in_parts(self.media, self.form),
+        }
     }
 
     /// A value that is not stored, such as a bookmark, in this shape.
@@ -69,17 +84,17 @@ impl Shape {
     }
 
     /// Appends one event to the output.
-    pub(crate) fn put(self, kind: &str, object: &Bytes, out: &mut BytesMut) {
+    pub(crate) fn put(self, kind: &str, object: &Item, out: &mut BytesMut) {
         out.reserve(object.len() + 32);
         if self.media == Media::Protobuf {
             out.put_slice(&protobuf::watch_event_start(kind, object.len()));
-            out.put_slice(object);
+            object.put(out);
             return;
         }
         out.put_slice(b"{\"type\":\"");
         out.put_slice(kind.as_bytes());
         out.put_slice(b"\",\"object\":");
-        out.put_slice(object);
+        object.put(out);
         out.put_slice(b"}\n");
     }
 }

@@ -23,3 +23,6 @@ pub const DELTA_EVENT: &str = "DELTA";
 /// a server may be silent. So this server chooses a longer timeout itself, and sends a bookmark or an empty line once a
 /// minute.
 pub const KEEPALIVE_HEADER: &str = "litek8s-watch-keepalive";
+
+/// The header of a watch in JSON; its value is ignored. The server sends `null` for the `managedFields` of objects.
+pub const OMIT_MANAGED_FIELDS_HEADER: &str = "litek8s-omit-managed-fields";

@@ -1,8 +1,10 @@
-//! What agents ask for with headers: trimmed Nodes, deltas and keepalives.
+//! What agents ask for with headers: trimmed objects, deltas and keepalives.
 
 use std::time::Duration;
 
-use litek8s_watch_protocol::{DELTA_EVENT, Delta, KEEPALIVE_HEADER, NODE_VIEW_HEADER, TrimmedNode};
+use litek8s_watch_protocol::{
+    DELTA_EVENT, Delta, KEEPALIVE_HEADER, NODE_VIEW_HEADER, OMIT_MANAGED_FIELDS_HEADER, TrimmedNode,
+};
 
 use super::*;
 use crate::response::Body;
@@ -155,4 +157,15 @@ async fn keepalives_outlast_the_timeout_and_replace_the_bookmarks_that_are_not_n
     while let Some(line) = tool.next().await {
         assert_eq!(line["type"], "BOOKMARK");
     }
+}
+
+#[tokio::test]
+async fn only_a_watch_that_asks_gets_objects_without_their_managers() {
+    let server = Server::start().await;
+    let mut agent = server.lines(MAPS, "", &[(OMIT_MANAGED_FIELDS_HEADER, "true")]).await;
+    let mut tool = server.lines(MAPS, "", &[]).await;
+    let mut created = server.config_map("a", json!({"b": "c"})).await.body;
+    assert_eq!(tool.next().await.unwrap()["object"], created);
+    assert!(created["metadata"]["managedFields"].take().is_array());
+    assert_eq!(agent.next().await.unwrap()["object"], created);
 }

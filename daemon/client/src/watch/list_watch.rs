@@ -12,7 +12,7 @@ use kube::api::{ListParams, WatchParams};
 use kube::core::{Request, Status};
 use kube::runtime::watcher::Event;
 use litek8s_daemon::backoff::jitter;
-use litek8s_watch_protocol::{DELTA_EVENT, KEEPALIVE_HEADER, NODE_VIEW_HEADER};
+use litek8s_watch_protocol::{DELTA_EVENT, KEEPALIVE_HEADER, NODE_VIEW_HEADER, OMIT_MANAGED_FIELDS_HEADER};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -109,7 +109,9 @@ impl Collection {
         };
         let request = Request::new(&self.path).watch(&params, resource_version);
         let mut request = with_view(request.map_err(kube::Error::BuildRequest)?, view);
-        request.headers_mut().insert(KEEPALIVE_HEADER, HeaderValue::from_static("true"));
+        for header in [KEEPALIVE_HEADER, OMIT_MANAGED_FIELDS_HEADER] {
+            request.headers_mut().insert(header, HeaderValue::from_static("true"));
+        }
         Ok(Box::pin(self.kube.request_stream(request).await?))
     }
 }
@@ -232,8 +234,14 @@ impl ListWatch {
         }
         // Resuming would only bring the same line again.
         let watching = std::mem::replace(&mut self.state, State::Start);
-        let WatchEvent { type_, object: EventObject { metadata } } =
-            serde_json::from_str(line).context("a line is no watch event")?;
+        let (type_, resource_version) = match split::head(line) {
+            Some((type_, resource_version)) => (type_.to_owned(), Some(resource_version.to_owned())),
+            None => {
+                let WatchEvent { type_, object } =
+                    serde_json::from_str(line).context("a line is no watch event")?;
+                (type_, object.metadata.and_then(|it| it.resource_version))
+            }
+        };
         let object = split::object(line).context("a watch event has no object")?;
         match (type_.as_str(), &mut self.node_view) {
             ("ADDED" | "MODIFIED", None) => self.ready.push_back(Event::Apply(object.to_owned())),
@@ -249,8 +257,7 @@ impl ListWatch {
             }
             (other, _) => bail!("a watch event has the unknown type {other:?}"),
         }
-        self.resource_version =
-            metadata.and_then(|it| it.resource_version).context("a watch event has no resourceVersion")?;
+        self.resource_version = resource_version.context("a watch event has no resourceVersion")?;
         self.state = watching;
         Ok(())
     }

@@ -6,6 +6,15 @@ pub(super) fn object(event: &str) -> Option<&str> {
     fields.get(fields.find('{')?..=fields.rfind('}')?)
 }
 
+/// The type and the `resourceVersion` of a watch event, if they come first, as a litek8s server writes them for most
+/// kinds. The rest is then read only once.
+pub(super) fn head(event: &str) -> Option<(&str, &str)> {
+    let (type_, rest) = event.strip_prefix(r#"{"type":""#)?.split_once('"')?;
+    let (scalars, nested) = rest.strip_prefix(r#","object":{"#)?.split_once('{')?;
+    let metadata = Some(nested).filter(|_| scalars.ends_with(r#","metadata":"#))?;
+    Some((type_, metadata.strip_prefix(r#""resourceVersion":""#)?.split_once('"')?.0))
+}
+
 /// The items of a list in valid JSON, which are the only array among its fields.
 pub(super) fn items(json: &str) -> Vec<&str> {
     let enclosing = b"{[".as_slice();
@@ -38,6 +47,21 @@ pub(super) fn items(json: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_objects_own_version_is_taken_from_the_head() {
+        let event = |fields: &str| format!(r#"{{"type":"ADDED","object":{{"kind":"A",{fields}}}}}"#);
+        let own = r#""metadata":{"resourceVersion":"7","name":"a"}"#;
+        assert_eq!(head(&event(own)), Some(("ADDED", "7")));
+        for other in [
+            format!(r#""data":{{"a":1,{own}}}"#),
+            format!(r#""data":[{{"a":1,{own}}}]"#),
+            format!(r#""a,\{own}"#),
+            r#""metadata":{"name":"a","resourceVersion":"7"}"#.to_owned(),
+        ] {
+            assert_eq!(head(&event(&other)), None, "{other}");
+        }
+    }
 
     #[test]
     fn brackets_in_strings_and_in_other_fields_do_not_count() {

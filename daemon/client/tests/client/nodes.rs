@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Change, Selector, Subscription};
-use litek8s_watch_protocol::{DELTA_EVENT, Delta, KEEPALIVE_HEADER, NODE_VIEW_HEADER, TrimmedNode};
+use litek8s_watch_protocol::{
+    DELTA_EVENT, Delta, KEEPALIVE_HEADER, NODE_VIEW_HEADER, OMIT_MANAGED_FIELDS_HEADER, TrimmedNode,
+};
 use serde_json::{Value, json};
 
 use crate::client;
@@ -51,7 +53,7 @@ async fn whole_nodes_and_deltas_give_the_same_view_in_any_mix() {
     assert_eq!(next(&mut nodes).await, "Listed n1@1 [a, routes 1] n2@trimmed [a]");
     eventually("the watch starts", || server.open_watches() == 1).await;
     assert_eq!(server.header(NODE_VIEW_HEADER).as_deref(), Some("n1"));
-    assert!(server.header(KEEPALIVE_HEADER).is_some());
+    assert!(server.header(KEEPALIVE_HEADER).is_some() && server.header(OMIT_MANAGED_FIELDS_HEADER).is_some());
 
     // Only the routes of the other Node change, which is no news.
     server.send("MODIFIED", &node("n2", 2, "a"));

@@ -81,12 +81,24 @@ impl<'a> Encoder<'a> {
 
     /// The object or its `PartialObjectMetadata` as a whole body: protobuf, or else compact JSON.
     pub(crate) fn body(&self, media: Media, form: Form) -> Result<Bytes, Failure> {
+        self.body_in_parts(media, form).map(Item::joined)
+    }
+
+    /// Like [`Self::body`], for a caller that copies it anyway.
+    pub(crate) fn body_in_parts(&self, media: Media, form: Form) -> Result<Item, Failure> {
         let Served { api_version, resource, .. } = self.served;
+        let envelope = |api_version, kind, object| {
+            Item::of([
+                protobuf::envelope_start(api_version, kind).into(),
+                object,
+                protobuf::ENVELOPE_END.into(),
+            ])
+        };
         Ok(match (media == Media::Protobuf, form == Form::Object) {
-            (false, true) => self.json()?,
-            (false, false) => self.partial()?.joined(),
-            (true, true) => protobuf::envelope(api_version, &resource.kind, &self.protobuf()?).into(),
-            (true, false) => protobuf::envelope(META_VERSION, PARTIAL_KIND, &self.partial_protobuf()?).into(),
+            (false, true) => Item::whole(self.json()?),
+            (false, false) => self.partial()?,
+            (true, true) => envelope(api_version, &resource.kind, self.protobuf()?),
+            (true, false) => envelope(META_VERSION, PARTIAL_KIND, self.partial_protobuf()?),
         })
     }
 
