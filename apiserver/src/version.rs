@@ -15,6 +15,16 @@ pub fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
 
+/// Tells this build from others, and is the same on all servers that run it. Only a release knows its commit, so the
+/// size of the program counts too.
+pub(crate) fn build_id() -> &'static str {
+    static ID: OnceLock<String> = OnceLock::new();
+    ID.get_or_init(|| {
+        let size = std::fs::metadata("/proc/self/exe").map_or(0, |program| program.len());
+        format!("{} {} {size}", env!("CARGO_PKG_VERSION"), COMMIT.get().copied().unwrap_or_default())
+    })
+}
+
 pub(crate) fn is_path(path: &str) -> bool {
     matches!(path, "/version" | "/version/")
 }

@@ -4,7 +4,6 @@
 pub(crate) mod resource_metrics;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use litek8s_machinery::discovery::{aggregated_resources, compare_versions, priorities};
@@ -43,8 +42,6 @@ pub(crate) struct Discovery {
     /// Held while an OpenAPI document is looked up or built. Requests that wait then share the newest document, where
     /// during an installation of CRDs each would build its own.
     pub(crate) openapi_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Whether a task waits to release the OpenAPI documents that nobody has read.
-    pub(crate) release_is_pending: AtomicBool,
 }
 
 impl Api {

@@ -121,6 +121,11 @@ impl Registry {
         self.table.read().unwrap_or_else(PoisonError::into_inner).get(group, version, plural).cloned()
     }
 
+    /// The names of the definitions that are served.
+    pub(crate) fn custom_names(&self) -> Vec<String> {
+        self.custom.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+    }
+
     /// Serves these versions for the definition `name`, in place of its previous ones. An empty list removes the
     /// definition.
     ///

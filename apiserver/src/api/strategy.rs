@@ -136,6 +136,11 @@ pub trait Strategy: Send + Sync {
         None
     }
 
+    /// A hash of all in that definition that affects how the kind is served.
+    fn definition_hash(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether `DELETE` returns the deleted object instead of a `Status`.
     fn returns_deleted(&self) -> bool {
         false

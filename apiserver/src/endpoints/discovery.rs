@@ -1,8 +1,6 @@
 //! Discovery (`/api`, `/apis`) and OpenAPI documents: which resources are served, and their schemas.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use http::header::{
     CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, ETAG, HOST, HeaderValue, IF_NONE_MATCH, VARY,
@@ -26,8 +24,6 @@ const GNOSTIC: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobu
 const GNOSTIC_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 /// The media type of all other documents.
 const JSON: &str = "application/json";
-/// How long a client has to read the documents of the OpenAPI index before they have to be written again.
-const UNREAD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers a request for a discovery or OpenAPI document.
 pub(crate) async fn serve(api: Arc<Api>, ctx: RequestContext, parts: Parts) -> Response {
@@ -38,26 +34,9 @@ pub(crate) async fn serve(api: Arc<Api>, ctx: RequestContext, parts: Parts) -> R
     let turn = api.discovery.openapi_turn.clone().lock_owned().await;
     let answering = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        let response = answer(&api, &ctx, &parts);
-        release_unread_later(&api);
-        response
+        answer(&api, &ctx, &parts)
     });
     answering.await.unwrap_or_else(|error| response::failure(&Status::internal(error)))
-}
-
-/// The index needs every document for its hash, but most clients go on to read one or two.
-fn release_unread_later(api: &Arc<Api>) {
-    if api.discovery.release_is_pending.swap(true, Ordering::AcqRel) {
-        return;
-    }
-    let api = Arc::downgrade(api);
-    tokio::spawn(async move {
-        tokio::time::sleep(UNREAD_TIMEOUT).await;
-        if let Some(api) = api.upgrade() {
-            api.discovery.release_is_pending.swap(false, Ordering::AcqRel);
-            api.registry.table().release_unread_openapi();
-        }
-    });
 }
 
 fn answer(api: &Api, ctx: &RequestContext, parts: &Parts) -> Response {

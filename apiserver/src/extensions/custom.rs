@@ -21,6 +21,7 @@ use crate::response::Failure;
 pub(super) struct CustomObjects {
     /// The uid of the CustomResourceDefinition.
     definition: String,
+    definition_hash: u64,
     schema: SchemaRef,
     /// Whether the schema has embedded objects. Few have.
     has_embedded: bool,
@@ -37,19 +38,32 @@ impl CustomObjects {
     /// The strategy of one version of `definition`.
     pub(super) fn new(
         definition: &Value,
+        definition_hash: u64,
         schema: SchemaRef,
         has_changed: bool,
         converter: Option<Arc<Converter>>,
     ) -> Self {
         let definition = metadata::text(definition, "uid").to_owned();
         let has_embedded = embedded::occurs_in(schema.get());
-        CustomObjects { definition, schema, has_embedded, rules: OnceLock::new(), has_changed, converter }
+        CustomObjects {
+            definition,
+            definition_hash,
+            schema,
+            has_embedded,
+            rules: OnceLock::new(),
+            has_changed,
+            converter,
+        }
     }
 }
 
 impl Strategy for CustomObjects {
     fn definition(&self) -> Option<&str> {
         Some(&self.definition)
+    }
+
+    fn definition_hash(&self) -> Option<u64> {
+        Some(self.definition_hash)
     }
 
     fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {

@@ -1,12 +1,9 @@
 //! Keeps the served custom resources in step with the definitions in the store.
 
-use std::collections::BTreeMap;
-use std::collections::hash_map::DefaultHasher;
-use std::hash::{Hash, Hasher};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use litek8s_machinery::object::condition;
-use litek8s_machinery::object::metadata;
 use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -59,7 +56,7 @@ impl Serving {
             api.registry.set_custom(name, Vec::new());
             return;
         };
-        let print = fingerprint(&definition);
+        let print = versions::fingerprint(&definition);
         if prints.get(name) == Some(&print) {
             return;
         }
@@ -76,27 +73,21 @@ impl Serving {
     }
 }
 
-/// A hash of everything in a definition that affects how it is served.
-fn fingerprint(definition: &Value) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for pointer in ["/spec", "/status/acceptedNames"] {
-        definition.pointer(pointer).hash(&mut hasher);
-    }
-    metadata::text(definition, "uid").hash(&mut hasher);
-    hasher.finish()
-}
-
 fn strategy(api: &Api) -> Option<Arc<dyn Strategy>> {
     let (group, version, plural) = DEFINITIONS;
     api.registry.get(group, version, plural).map(|served| served.strategy.clone())
 }
 
-/// Serves all definitions in the store. Called before the first request is answered.
+/// Serves all definitions in the store, and no others. Called before the first request is answered, and when changes
+/// were missed.
 pub(crate) fn load(api: &Api) {
     let Some(strategy) = strategy(api) else { return };
     let (group, _, plural) = DEFINITIONS;
-    for object in api.replica.view().list(&GroupResource::new(group, plural), None) {
-        strategy.after_write(api, Change::Stored(&named(&object.key.name)));
+    let view = api.replica.view();
+    let stored =
+        view.list(&GroupResource::new(group, plural), None).map(|object| object.key.name.to_string());
+    for name in stored.chain(api.registry.custom_names()).collect::<BTreeSet<_>>() {
+        strategy.after_write(api, Change::Stored(&named(&name)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Turns a CustomResourceDefinition into the versions of its resource that are served.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use litek8s_machinery::discovery::compare_versions;
@@ -21,7 +22,7 @@ pub(super) fn of_definition(
     mut definition: Value,
     converter: Option<Converter>,
 ) -> Result<Vec<CustomVersion>, String> {
-    let converter = converter.map(Arc::new);
+    let (converter, hash) = (converter.map(Arc::new), fingerprint(&definition));
     if let Some(accepted) = definition.pointer("/status/acceptedNames").and_then(Value::as_object).cloned() {
         let names = metadata::object(metadata::object(&mut definition, "spec"), "names");
         for (field, name) in accepted {
@@ -43,12 +44,28 @@ pub(super) fn of_definition(
             name_successor(&mut resource, versions);
             let schema = resource.schema.clone();
             CustomVersion {
-                strategy: Arc::new(CustomObjects::new(&definition, schema, has_changed, converter.clone())),
+                strategy: Arc::new(CustomObjects::new(
+                    &definition,
+                    hash,
+                    schema,
+                    has_changed,
+                    converter.clone(),
+                )),
                 storage_version: storage.clone(),
                 resource: Arc::new(resource),
             }
         })
         .collect())
+}
+
+/// A hash of everything in a definition that affects how it is served.
+pub(super) fn fingerprint(definition: &Value) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for pointer in ["/spec", "/status/acceptedNames"] {
+        definition.pointer(pointer).hash(&mut hasher);
+    }
+    metadata::text(definition, "uid").hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Adds the best later version to the default warning of a deprecated one.

@@ -1,10 +1,10 @@
 //! The discovery and OpenAPI documents of one table. They are built on first request, cached until their resources
-//! change, and kept compressed when they are large. Of OpenAPI v3 only the hashes and what clients have read compressed
-//! are kept: writing such a document again is faster than compressing it.
+//! change, and kept compressed when they are large. Of OpenAPI v3 only what clients have read compressed is kept:
+//! writing such a document again is faster than compressing it.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -18,6 +18,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::{GroupVersionTable, Groups, Table};
+use crate::version::build_id;
 
 /// Documents with more bytes are kept compressed, because most clients accept them that way.
 const LONG: usize = 128 * 1024;
@@ -26,7 +27,7 @@ const LONG: usize = 128 * 1024;
 #[derive(Debug, Clone)]
 pub struct Document {
     kept: Kept,
-    /// The SHA-256 of the bytes, in upper-case hex.
+    /// A SHA-256 in upper-case hex that changes whenever the bytes do.
     pub hash: String,
 }
 
@@ -43,24 +44,16 @@ enum Kept {
 struct Written {
     version: GroupVersion,
     resources: Vec<Arc<Resource>>,
-    length: usize,
-    /// The text that was hashed, until it is first read or [`Table::release_unread_openapi`] drops it.
-    unread: Mutex<Option<Vec<u8>>>,
     gzip: OnceLock<Option<Bytes>>,
 }
 
 impl Written {
-    fn take_unread(&self) -> Option<Vec<u8>> {
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-
     fn text(&self) -> Vec<u8> {
-        self.take_unread().unwrap_or_else(|| openapi::v3(&self.version, &self.resources))
+        openapi::v3(&self.version, &self.resources)
     }
 
     fn gzip(&self) -> Option<&Bytes> {
-        let compressed = || compress(&self.text()).ok().map(Bytes::from);
-        (self.length > LONG).then(|| self.gzip.get_or_init(compressed).as_ref())?
+        self.gzip.get_or_init(|| compress(&self.text()).ok().map(Bytes::from)).as_ref()
     }
 }
 
@@ -80,15 +73,22 @@ impl Document {
         Self { kept, hash }
     }
 
-    fn of_openapi(version: GroupVersion, resources: Vec<Arc<Resource>>) -> Self {
-        let text = openapi::v3(&version, &resources);
-        let (hash, length) = (hash(&text), text.len());
-        let unread = Mutex::new(Some(text));
-        let written = Written { version, resources, length, unread, gzip: OnceLock::new() };
+    /// The index has the hashes of all documents, and most clients go on to read one or two. So the hash is that of what
+    /// the document is written from: this program, and the definitions of its resources.
+    fn of_openapi(version: GroupVersion, table: &GroupVersionTable) -> Self {
+        let custom = table.values().filter(|served| served.resource.custom);
+        let definitions: Option<Vec<u64>> = custom.map(|served| served.strategy.definition_hash()).collect();
+        let written = Written { version, resources: resources(table), gzip: OnceLock::new() };
+        let hash = match definitions {
+            Some(definitions) => {
+                hash(format!("{} {} {definitions:?}", build_id(), written.version).as_bytes())
+            }
+            None => hash(&written.text()),
+        };
         Self { kept: Kept::Written(Arc::new(written)), hash }
     }
 
-    /// The compressed bytes, if the document is large. The first call may compress it.
+    /// The compressed bytes, if the document is large or one of OpenAPI v3. The first call may compress it.
     pub fn gzip(&self) -> Option<&Bytes> {
         match &self.kept {
             Kept::Gzip(bytes, _) => Some(bytes),
@@ -223,16 +223,7 @@ impl Table {
         let table = self.group_version(group, version)?;
         let kept = self.documents().kept(group, version)?;
         let gv = GroupVersion::new(group, version);
-        Some(kept.schema.get_or_init(|| Document::of_openapi(gv, resources(table))))
-    }
-
-    /// Drops the texts that were written for the hashes of the index, and that no client has read since.
-    pub(crate) fn release_unread_openapi(&self) {
-        for document in self.documents().versions.values().filter_map(|version| version.schema.get()) {
-            if let Kept::Written(written) = &document.kept {
-                written.take_unread();
-            }
-        }
+        Some(kept.schema.get_or_init(|| Document::of_openapi(gv, table)))
     }
 
     /// `/openapi/v2` as protobuf, the only form in which client-go reads it.

@@ -46,19 +46,13 @@ fn a_custom_resource_is_there_from_one_request_to_the_next() {
 }
 
 #[test]
-fn a_schema_that_is_written_again_has_the_bytes_of_its_hash() {
-    use sha2::{Digest as _, Sha256};
-
-    let table = Registry::new().table();
-    table.openapi_index();
-    let (apps, batch) = (table.openapi("apps", "v1").unwrap(), table.openapi("batch", "v1").unwrap());
-    let first = apps.bytes();
-    table.release_unread_openapi();
+fn a_schema_has_the_same_bytes_and_hash_on_every_server() {
+    let (first, second) = (Registry::new().table(), Registry::new().table());
+    let (apps, again) = (first.openapi("apps", "v1").unwrap(), second.openapi("apps", "v1").unwrap());
     let mut unpacked = Vec::new();
-    std::io::copy(&mut flate2::read::GzDecoder::new(&apps.gzip().unwrap()[..]), &mut unpacked).unwrap();
-    for (document, bytes) in [(apps, first), (apps, unpacked.into()), (batch, batch.bytes())] {
-        assert_eq!(document.hash, format!("{:X}", Sha256::digest(bytes)));
-    }
+    std::io::copy(&mut flate2::read::GzDecoder::new(&again.gzip().unwrap()[..]), &mut unpacked).unwrap();
+    assert_eq!((apps.bytes(), &apps.hash), (unpacked.into(), &again.hash));
+    assert_ne!(apps.hash, first.openapi("batch", "v1").unwrap().hash);
 }
 
 #[test]

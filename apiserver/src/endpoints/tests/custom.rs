@@ -322,3 +322,32 @@ async fn a_write_is_pruned_by_the_schema_that_another_server_has_just_stored() {
     let made = server.post("/apis/example.org/v1/notes", note).await;
     assert_eq!(made.body["added"], "kept", "{}", made.text);
 }
+
+#[tokio::test]
+async fn a_definition_whose_deletion_was_missed_is_not_served_after_a_reload() {
+    let server = Server::with_widgets().await;
+    let definitions = litek8s_store::GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions");
+    let key = litek8s_store::ObjectKey::new(definitions, "", "widgets.example.com");
+    let delete = litek8s_store::Command::Delete { key, precondition: Default::default() };
+    server.api.replica.propose(delete, None).await.unwrap();
+    assert_eq!(server.get(WIDGETS).await.code, 200);
+    crate::extensions::load(&server.api);
+    assert_eq!(server.get(WIDGETS).await.code, 404);
+}
+
+#[tokio::test]
+async fn the_url_of_a_schema_changes_with_the_schema_and_not_with_a_label() {
+    let server = Server::with_widgets().await;
+    let url = async || {
+        let index = server.get("/openapi/v3").await.body;
+        index["paths"]["apis/example.com/v1"]["serverRelativeURL"].as_str().unwrap().to_owned()
+    };
+    let (first, path) = (url().await, format!("{DEFINITIONS}/widgets.example.com"));
+    server.patch(&path, MERGE, json!({"metadata": {"labels": {"a": "b"}}})).await;
+    assert_eq!(url().await, first);
+    let mut versions = definition()["spec"]["versions"].take();
+    versions[0]["schema"]["openAPIV3Schema"]["description"] = json!("A new text.");
+    server.patch(&path, MERGE, json!({"spec": {"versions": versions}})).await;
+    assert_eq!(server.get(&first).await.code, 301);
+    assert!(server.get(&url().await).await.text.contains("A new text."));
+}
