@@ -91,15 +91,16 @@ struct Member {
     outdated: bool,
 }
 
-/// All members by their key in the record.
-fn members(replica: &Replica, view: &View) -> BTreeMap<String, Member> {
+/// The members by their key in the record.
+fn members(replica: &Replica, view: &View, except: Option<&str>) -> BTreeMap<String, Member> {
     let wanted = Wanted::read(view).ok().flatten().unwrap_or_default();
     let all = Wanted::of(&replica.members()).0.into_iter().chain(wanted.0);
-    all.map(|(name, entry)| {
-        let outdated = !entry.witness && lease::is_of_older_version(view, &name);
-        (key(&entry.id), Member { name, witness: entry.witness, outdated })
-    })
-    .collect()
+    all.filter(|(_, entry)| Some(entry.id.as_str()) != except)
+        .map(|(name, entry)| {
+            let outdated = !entry.witness && lease::is_of_older_version(view, &name);
+            (key(&entry.id), Member { name, witness: entry.witness, outdated })
+        })
+        .collect()
 }
 
 fn key(id: impl std::fmt::Display) -> String {
@@ -109,8 +110,10 @@ fn key(id: impl std::fmt::Display) -> String {
 /// The names of the members that are not known to understand `feature`, whether they run or not.
 pub fn lagging(replica: &Replica, feature: Feature) -> Vec<String> {
     let view = replica.view();
-    let mut others = members(replica, &view);
-    others.remove(&key(replica.status().node));
+    let others = members(replica, &view, Some(&replica.status().node.to_string()));
+    if others.is_empty() {
+        return Vec::new();
+    }
     lagging_in(&RECORD.read(&view), others, feature)
 }
 
@@ -187,7 +190,7 @@ pub async fn record(replica: &Replica, now: Timestamp, id: &str, list: &str) -> 
 pub async fn announce(replica: &Replica, now: Timestamp) -> Result<(), Status> {
     RECORD
         .reconcile(replica, now, |record| {
-            let (status, members) = (replica.status(), members(replica, &replica.view()));
+            let (status, members) = (replica.status(), members(replica, &replica.view(), None));
             let own = key(status.node);
             if status.leadership.leader {
                 let current = |key: &String| members.get(key).is_some_and(|member| !member.outdated);

@@ -173,8 +173,8 @@ impl Selectable {
         self.pods.is_synced() && self.namespaces.is_synced() && self.nodes.is_synced() && self.dns.is_synced()
     }
 
-    /// Passes the changes on.
-    pub(super) fn feed(&mut self, compiler: &mut Compiler) {
+    /// Passes the changes on, and returns the number of those of pods.
+    pub(super) fn feed(&mut self, compiler: &mut Compiler) -> usize {
         for input in self.namespaces.take() {
             match input {
                 Input::Applied(namespace) => {
@@ -196,12 +196,14 @@ impl Selectable {
                 Input::Deleted(_) => compiler.set_dns_service(None),
             }
         }
-        for input in self.pods.take() {
+        let pods = self.pods.take();
+        for input in &pods {
             match input {
-                Input::Applied(summary) => compiler.set_pod(&pod(&summary)),
-                Input::Deleted(summary) => compiler.remove_pod(&pod(&summary)),
+                Input::Applied(summary) => compiler.set_pod(&pod(summary)),
+                Input::Deleted(summary) => compiler.remove_pod(&pod(summary)),
             }
         }
+        pods.len()
     }
 }
 
