@@ -181,7 +181,13 @@ fn trusting(ca: &[u8]) -> anyhow::Result<Unauthenticated> {
     for certificate in CertificateDer::pem_slice_iter(ca) {
         roots.add(certificate?)?;
     }
-    Ok(rustls::ClientConfig::builder().with_root_certificates(roots))
+    // Go's clients ask for AES-128 first. kube-apiserver picks it in any case, and litek8s takes the client's choice.
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(provider));
+    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots))
 }
 
 fn decode(text: &str) -> anyhow::Result<Vec<u8>> {

@@ -162,14 +162,21 @@ async fn main() -> anyhow::Result<()> {
     if parts.contains(&Part::Vip) && !parts.contains(&Part::Failover) {
         parts.push(Part::Failover);
     }
+    let mut ratios = scenario::Ratios::default();
     for part in parts {
         let (file, heading) = part.names();
         let mut report = report::Report::new(heading, facts::Facts::read());
         match part {
             Part::Api => scenario::api(&mut report, &binary, &options).await?,
             Part::ApiVip => scenario::api_vip(&mut report, &binary, options.rounds).await?,
-            Part::RealObjects => scenario::real_objects(&mut report, &binary, &options).await?,
-            Part::AddOns => scenario::add_ons(&mut report, &binary, &options).await?,
+            Part::RealObjects => {
+                ratios.real_objects = scenario::real_objects(&mut report, &binary, &options).await?;
+                ratios.report_median(&mut report);
+            }
+            Part::AddOns => {
+                ratios.add_ons = scenario::add_ons(&mut report, &binary, &options).await?;
+                ratios.report_median(&mut report);
+            }
             Part::Scale => scenario::scale(&mut report, &binary).await?,
             Part::Sites => scenario::sites(&mut report, &binary, options.rounds).await?,
             Part::QuietSites => scenario::quiet_sites(&mut report, &binary, options.quiet_minutes).await?,

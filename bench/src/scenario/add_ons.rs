@@ -36,11 +36,15 @@ const LEASES: usize = 20;
 const RENEWALS: usize = 100;
 const RENEWAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Measures both servers.
+/// Measures both servers, and returns the ratios.
 ///
 /// # Errors
 /// When a server does not start, or the two do not accept the same number of objects.
-pub(crate) async fn add_ons(report: &mut Report, binary: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) async fn add_ons(
+    report: &mut Report,
+    binary: &Path,
+    options: &Options,
+) -> anyhow::Result<Vec<f64>> {
     let manifests = Manifests::read(&options.manifests)?;
     let folders: Vec<_> = options.manifests.iter().map(|folder| format!("`{}`", folder.display())).collect();
     report.note(format!(

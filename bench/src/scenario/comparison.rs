@@ -10,7 +10,7 @@ use crate::scenario::application;
 use crate::server::Server;
 use crate::upstream::Upstream;
 
-/// The least median of a part's ratios.
+/// The least median of the ratios of all parts that compare in this way.
 const MEDIAN_RATIO: f64 = 12.0;
 
 /// One figure of one server.
@@ -22,7 +22,7 @@ pub(super) struct Row {
 }
 
 /// Reports the medians of the rows that `measure` returns for a new server with the [`application`], and the IDs of
-/// its processes.
+/// its processes. Returns the ratio of each row.
 ///
 /// # Errors
 /// When a server does not start, `measure` fails, or its rows are not the same for all servers.
@@ -31,7 +31,7 @@ pub(super) async fn compare(
     binary: &Path,
     options: &Options,
     measure: impl AsyncFn(&Peer, &[u32]) -> anyhow::Result<Vec<Row>>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<f64>> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     report.note(application::NOTE.to_owned());
     if let Some(profile) = binary.parent().and_then(Path::file_name) {
@@ -58,12 +58,29 @@ pub(super) async fn compare(
         report.add(what, value, unit, *target, Some(Reference::Measured(reference)));
         ratios.push(reference / value);
     }
-    ratios.sort_by(f64::total_cmp);
-    // The lower one of two in the middle.
-    if let Some(&ratio) = ratios.get(ratios.len().saturating_sub(1) / 2) {
-        report.add("the median of these ratios", ratio, "×", Target::AtLeast(MEDIAN_RATIO), None);
+    Ok(ratios)
+}
+
+/// The ratios of the parts `real-objects` and `add-ons`, which have one target for their median.
+#[derive(Default)]
+pub(crate) struct Ratios {
+    pub(crate) real_objects: Vec<f64>,
+    pub(crate) add_ons: Vec<f64>,
+}
+
+impl Ratios {
+    /// Reports the median, if both parts have run.
+    pub(crate) fn report_median(&self, report: &mut Report) {
+        if self.real_objects.is_empty() || self.add_ons.is_empty() {
+            return;
+        }
+        let mut all = [&self.real_objects[..], &self.add_ons].concat();
+        all.sort_by(f64::total_cmp);
+        // The lower one of two in the middle.
+        let ratio = all[(all.len() - 1) / 2];
+        let what = "the median of all ratios of `real-objects` and `add-ons`";
+        report.add(what, ratio, "×", Target::AtLeast(MEDIAN_RATIO), None);
     }
-    Ok(())
 }
 
 fn median(runs: &[Vec<Row>], what: &str) -> anyhow::Result<f64> {

@@ -76,13 +76,7 @@ pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
         }
     }
     report.add("a relay ends: writes to Nodes", writes, "writes", Target::None, None);
-    report.add(
-        "a relay ends: annotations that each agent's watch carries",
-        size(bytes),
-        "KiB",
-        Target::None,
-        None,
-    );
+    report.add("a relay ends: annotations that change", size(bytes), "KiB", Target::None, None);
     Ok(())
 }
 

@@ -37,7 +37,7 @@ const SELECTIONS: usize = 100;
 const AFTERMATH: Duration = Duration::from_millis(100);
 const TARGET: Target = Target::Times(5.0);
 
-/// Measures both servers.
+/// Measures both servers, and returns the ratios.
 ///
 /// # Errors
 /// When a server does not start or refuses a request.
@@ -45,7 +45,7 @@ pub(crate) async fn real_objects(
     report: &mut Report,
     binary: &Path,
     options: &Options,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<f64>> {
     report.note(format!(
         "Processor time of the server for one request, with {0} pods and {0} custom objects. A whole list is read \
          {LISTS} times. Lists have `resourceVersion=0`, which kube-apiserver answers from its cache.",
