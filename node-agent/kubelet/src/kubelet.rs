@@ -273,6 +273,7 @@ impl Kubelet {
     }
 
     fn report_unready(&self, reason: &str, message: &str) {
+        self.lookup.set_runtime_unavailable();
         let conditions = vec![Condition::new(RUNTIME_READY, false, reason, message)];
         self.config.client.node_status().set(
             COMPONENT,

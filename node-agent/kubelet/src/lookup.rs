@@ -3,6 +3,7 @@
 mod node_logs;
 mod peers;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
@@ -37,16 +38,24 @@ pub(crate) struct Lookup {
     pub(crate) host: OnceLock<Arc<Host>>,
     pub(crate) sampler: Arc<Sampler>,
     pub(crate) backups: Arc<Jobs>,
+    /// The runtime is disabled, or has failed to start.
+    is_runtime_unavailable: AtomicBool,
     files: FilesCache,
     peers: Peers,
     pulls: Pulls,
 }
 
 impl Lookup {
+    pub(crate) fn set_runtime_unavailable(&self) {
+        self.is_runtime_unavailable.store(true, Ordering::Relaxed);
+    }
+
+    /// The agent connects to a server before its runtime has started. Clients repeat a request after 503, not after 501.
     fn host(&self) -> Result<&Arc<Host>, Refusal> {
-        self.host
-            .get()
-            .ok_or_else(|| Refusal::new(StatusCode::NOT_IMPLEMENTED, "this node runs no containers"))
+        self.host.get().ok_or_else(|| match self.is_runtime_unavailable.load(Ordering::Relaxed) {
+            true => Refusal::new(StatusCode::NOT_IMPLEMENTED, "this node runs no containers"),
+            false => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the container runtime is starting"),
+        })
     }
 
     fn pod(&self, namespace: &str, pod: &str) -> Result<Arc<PodView>, Refusal> {
@@ -213,5 +222,29 @@ fn not_started(view: &PodView, container: &str) -> String {
     match view.progress.terminating {
         true => "is terminated".to_owned(),
         false => format!("is waiting to start: {}", reason.unwrap_or("ContainerCreating")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_starting_runtime_is_not_a_missing_one() {
+        let lookup = Lookup::default();
+        let job: Uri = format!("{}/1/status", litek8s_backup::JOBS_PATH).parse().unwrap();
+        let codes = async || {
+            let refusals = [
+                lookup.post(&job, futures::stream::empty().boxed()).await.err(),
+                lookup.get(local_volumes::PATH).await.err(),
+                lookup.container("default", "web", "c").err(),
+            ];
+            refusals.map(|refusal| refusal.unwrap().code)
+        };
+        assert_eq!(codes().await, [StatusCode::SERVICE_UNAVAILABLE; 3]);
+        lookup.set_runtime_unavailable();
+        assert_eq!(codes().await, [StatusCode::NOT_IMPLEMENTED; 3]);
     }
 }
