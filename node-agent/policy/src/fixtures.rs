@@ -50,18 +50,21 @@ pub(crate) fn rule(action: &str, sets: &[u64], ports: &[(&str, u16, u16)]) -> Va
     })
 }
 
-/// The rules of a node with [`PODS`], these policies, and these further members of sets.
-pub(crate) fn rules(policies: Vec<Value>, mut members: Vec<Value>) -> Arc<NodeRules> {
+/// The only NodePolicy of a node with [`PODS`], these policies, and these further members of sets.
+pub(crate) fn spec(policies: Vec<Value>, mut members: Vec<Value>) -> NodePolicySpec {
     let pods = PODS.map(|pod| {
         json!({"uid": format!("pod-{pod}"), "namespace": "shop", "name": format!("web-{pod}"), "admitted": true})
     });
     members.extend(PODS.map(|pod| json!({"set": Id(pod.into()), "pods": [format!("pod-{pod}")]})));
-    let spec: NodePolicySpec = serde_json::from_value(json!({
+    serde_json::from_value(json!({
         "node": "n1", "part": "all", "digest": Id(1), "state": Id(1), "serial": 1,
         "policies": policies, "pods": pods, "members": members,
     }))
-    .unwrap();
-    Arc::new(NodeRules::assemble([&spec]).unwrap())
+    .unwrap()
+}
+
+pub(crate) fn rules(policies: Vec<Value>, members: Vec<Value>) -> Arc<NodeRules> {
+    Arc::new(NodeRules::assemble([&spec(policies, members)]).unwrap())
 }
 
 pub(crate) fn view(policies: Vec<Value>, members: Vec<Value>) -> Arc<View> {

@@ -1,8 +1,8 @@
 //! The component: it starts the task that keeps the tables, and the tasks beside it.
 
-mod own_pods;
 mod pass;
 mod task;
+mod update;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

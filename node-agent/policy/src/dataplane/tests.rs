@@ -4,6 +4,7 @@ mod connections;
 mod forging;
 mod network;
 mod oracle;
+mod orphans;
 mod probe;
 
 use litek8s_crds::policy::{Port, Protocol};

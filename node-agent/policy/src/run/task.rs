@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture};
 use litek8s_client::{Backoff, Client, Selector, Subscription};
 use litek8s_crds::VipRoute;
 use litek8s_crds::policy::{FIELD_NODE, NodePolicy, NodeRules};
@@ -15,14 +16,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
-use super::own_pods::OwnPods;
 use super::pass::{Inputs, Outcome, reconcile};
+use super::update::Update;
 use crate::ack::Ack;
 use crate::checkpoint::{GatewayPods, Objects};
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
 use crate::metrics::PolicyMetrics;
-use crate::orphans::FormerSubjects;
+use crate::orphans::unlisted;
 use crate::view::View;
 
 /// The delays after the kernel has refused something.
@@ -41,7 +42,6 @@ pub(super) struct Outputs {
 pub(super) struct Task {
     dataplane: Arc<Mutex<Dataplane>>,
     inputs: Inputs,
-    former: FormerSubjects,
     outputs: Outputs,
     metrics: PolicyMetrics,
     backoff: Backoff,
@@ -67,7 +67,6 @@ impl Task {
         Self {
             dataplane,
             inputs,
-            former: FormerSubjects::default(),
             outputs,
             metrics,
             backoff: BACKOFF,
@@ -88,9 +87,9 @@ impl Task {
         let [mut table, mut guard] = lock(&self.dataplane).watches();
         let first = attachments.wait_for(Option::is_some).await?.clone();
         self.inputs.attachments = first.unwrap_or_default();
-        let (mut own_pods, mut is_due) = (None, true);
+        let (mut update, mut is_due) = (None, true);
         loop {
-            if self.follow_orphans(&mut own_pods, client) || is_due {
+            if is_due {
                 self.pass().await?;
             }
             if let Some(rules) = self.inputs.rules.as_ref().filter(|_| self.inputs.is_listed) {
@@ -101,11 +100,19 @@ impl Task {
                 self.outputs.acks.send_if_modified(|known| std::mem::replace(known, ack) != *known);
             }
             is_due = tokio::select! {
-                _ = parts.next() => self.follow_rules(&mut parts),
+                _ = parts.next(), if update.is_none() => {
+                    update = self.follow_rules(&mut parts, client);
+                    false
+                }
+                Some(resolved) = OptionFuture::from(update.as_mut()) => {
+                    update = None;
+                    self.set_rules(resolved);
+                    true
+                }
                 _ = routes.next() => self.follow_gateways(&mut routes, node),
-                Some(()) = OptionFuture::from(own_pods.as_mut().map(OwnPods::changed)) => false,
                 Ok(()) = attachments.changed() => {
                     self.inputs.attachments = attachments.borrow_and_update().clone().unwrap_or_default();
+                    self.inputs.orphans.retain(|orphan| orphan.is_attached(&self.inputs.attachments));
                     self.inputs.is_adopted = false;
                     true
                 }
@@ -118,8 +125,12 @@ impl Task {
         }
     }
 
-    /// Returns whether the objects form a new state.
-    fn follow_rules(&mut self, parts: &mut Subscription<NodePolicy>) -> bool {
+    /// `None` unless the objects form a new state.
+    fn follow_rules<'a>(
+        &self,
+        parts: &mut Subscription<NodePolicy>,
+        client: &'a Client,
+    ) -> Option<BoxFuture<'a, Update>> {
         while parts.try_next().is_some() {}
         let objects = parts.objects();
         let state = objects.iter().map(|object| object.spec.digest).sum();
@@ -127,39 +138,29 @@ impl Task {
         let is_known =
             self.inputs.rules.as_ref().is_some_and(|rules| (rules.state, rules.serial) == (state, serial));
         if is_known && self.inputs.is_listed {
-            return false;
+            return None;
         }
-        let Some(rules) = NodeRules::assemble(objects.iter().map(|object| &object.spec)) else {
-            return false;
-        };
+        let rules = NodeRules::assemble(objects.iter().map(|object| &object.spec))?;
+        let unlisted =
+            self.inputs.rules.as_ref().map(|before| unlisted(before, &rules, &self.inputs.attachments));
+        Some(Update::resolve(client, Objects(objects), rules, unlisted.unwrap_or_default()).boxed())
+    }
+
+    fn set_rules(&mut self, Update { objects, rules, orphans }: Update) {
         if !std::mem::replace(&mut self.inputs.is_listed, true) {
             // An earlier agent may have ended between a change and its sweep.
             self.inputs.is_adopted = false;
-            self.outputs
-                .views
-                .send_replace(Arc::new(View::new(Arc::new(rules.clone()), &self.inputs.attachments)));
+            self.outputs.views.send_replace(Arc::new(View::new(rules.clone(), &self.inputs.attachments)));
             if !rules.policies.is_empty() {
                 self.outputs.sweep.notify_one();
             }
         }
-        if let Some(before) = self.inputs.rules.as_ref().filter(|_| !self.inputs.attachments.is_empty()) {
-            self.former.follow(before, &rules);
-        }
-        self.inputs.rules = Some(Arc::new(rules));
-        self.outputs.states.send_replace(Objects(objects));
-        true
-    }
-
-    /// Returns whether the node has other orphans. The Pods are watched only while it may have any.
-    fn follow_orphans(&mut self, own_pods: &mut Option<OwnPods>, client: &Client) -> bool {
-        let orphans = if self.former.retain(&self.inputs.attachments) {
-            let uids = own_pods.get_or_insert_with(|| OwnPods::watch(client)).uids();
-            self.former.orphans(|uid| uids.as_ref().is_none_or(|uids| uids.contains(uid)))
-        } else {
-            *own_pods = None;
-            Vec::new()
-        };
-        std::mem::replace(&mut self.inputs.orphans, orphans) != self.inputs.orphans
+        self.inputs.orphans.extend(orphans);
+        self.inputs.orphans.retain(|orphan| {
+            orphan.is_attached(&self.inputs.attachments) && !rules.pods.contains_key(&orphan.pod.uid)
+        });
+        self.inputs.rules = Some(rules);
+        self.outputs.states.send_replace(objects);
     }
 
     /// Returns whether the node has other gateway pods.
