@@ -69,10 +69,11 @@ class Docker(WithFirewall):
     def set_up_the_host(self) -> None:
         super().set_up_the_host()
         # ufw completes its files for IPv6 at its first start, and loads that at the next.
+        # dockerd ends after the containers' stop timeout. One that it has not removed by then fails to start again.
         self.node.run(
             "ufw --force enable; ufw reload; docker load --input image.tar\n"
             "docker run --detach --name theirs --hostname theirs --restart always --stop-signal KILL"
-            f" --publish 8088:80 {IMAGE} httpd -f -h /etc"
+            f" --stop-timeout {TIMEOUT} --publish 8088:80 {IMAGE} httpd -f -h /etc"
         )
 
     def expect_host(self) -> None:
