@@ -74,12 +74,21 @@ pub(crate) fn main(tests: &[Test]) -> ExitCode {
 }
 
 fn run_selected(names: impl Iterator<Item = String>, words: &[&str]) -> bool {
-    let is_value = |at: usize| at > 0 && matches!(words[at - 1], "--format" | "--test-threads" | "--color");
-    let filters: Vec<&str> = (0..words.len())
-        .filter(|at| !words[*at].starts_with('-') && !is_value(*at))
-        .map(|at| words[at])
-        .collect();
-    let matches = |name: &String| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
+    let (mut filters, mut skipped) = (Vec::new(), Vec::new());
+    let mut rest = words.iter().copied();
+    while let Some(word) = rest.next() {
+        match word {
+            "--skip" => skipped.extend(rest.next()),
+            "--format" | "--test-threads" | "--color" => _ = rest.next(),
+            _ if word.starts_with('-') => {}
+            _ => filters.push(word),
+        }
+    }
+    let exact = words.contains(&"--exact");
+    let any = |patterns: &[&str], name: &str| {
+        patterns.iter().any(|pattern| if exact { name == *pattern } else { name.contains(pattern) })
+    };
+    let matches = |name: &str| (filters.is_empty() || any(&filters, name)) && !any(&skipped, name);
     let mut passed = true;
     for name in names.filter(|name| matches(name) && !words.contains(&"--ignored")) {
         if words.contains(&"--list") {
