@@ -49,6 +49,7 @@ FORMATS = {
     "move-archive": "node-agent/kubelet/volume/src/archive/format.rs",
     "gateway-clients": "node-agent/src/gateway_clients/local.rs",
     "allowed-ips": "node-agent/src/vip/ledger.rs",
+    "orphaned-pods": "node-agent/policy/src/orphans/checkpoint.rs",
 }
 CLUSTER = Path("/run/litek8s/dev/default")
 VIP = "203.0.113.200"

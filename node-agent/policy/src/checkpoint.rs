@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::orphans::checkpoint::OrphanCheckpoint;
+
 const FILE: &str = "network-policy.json";
 const GATEWAYS_FILE: &str = "gateway-pods.json";
 /// Of [`GATEWAYS_FILE`].
@@ -45,12 +47,17 @@ impl GatewayPods {
 
 pub(crate) struct Checkpoints {
     pub(crate) rules: Checkpoint,
+    pub(crate) orphans: OrphanCheckpoint,
     gateways: Checkpoint,
 }
 
 impl Checkpoints {
     pub(crate) fn new(state_dir: &Path) -> Self {
-        Self { rules: Checkpoint::new(state_dir, FILE), gateways: Checkpoint::new(state_dir, GATEWAYS_FILE) }
+        Self {
+            rules: Checkpoint::new(state_dir, FILE),
+            orphans: OrphanCheckpoint::new(state_dir),
+            gateways: Checkpoint::new(state_dir, GATEWAYS_FILE),
+        }
     }
 
     /// The saved rules; `None` without a file.
@@ -87,7 +94,7 @@ impl Checkpoints {
     }
 
     pub(crate) fn remove(&self) -> io::Result<()> {
-        self.rules.remove().and(self.gateways.remove())
+        self.rules.remove().and(self.gateways.remove()).and(self.orphans.save(Vec::new()))
     }
 }
 

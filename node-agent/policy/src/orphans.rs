@@ -1,15 +1,18 @@
 //! Keeps a pod closed whose Pod was deleted by force, or is missing from a restored snapshot. The compiler forgets it at
-//! once, but its processes still run. Pure.
+//! once, but its processes still run.
+
+pub(crate) mod checkpoint;
 
 use std::sync::Arc;
 
 use litek8s_crds::policy::{LocalPod, NodeRules, Policy, Tier};
+use serde::{Deserialize, Serialize};
 
 use crate::Attachment;
 use crate::compile::digest;
 
 /// A pod that the rules no longer list, with a policy that denies it all in the directions that policies governed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unlisted {
     pub(crate) pod: LocalPod,
     closed: Policy,

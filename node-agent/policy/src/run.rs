@@ -137,7 +137,7 @@ impl Enforcer {
         let drops = OptionFuture::from(log.map(|log| drop_log::run(log, outputs.applied.subscribe())));
         let stopped = shutdown.child_token();
         let saves = checkpoints.run(outputs.states.subscribe(), outputs.gateways.subscribe(), &stopped);
-        let task = Task::new(dataplane, saved, checkpoints.load_gateways(), logs, metrics, outputs);
+        let task = Task::new(dataplane, saved, &checkpoints, logs, metrics, outputs);
         let work = async {
             let _stopped = stopped.clone().drop_guard();
             tokio::select! {

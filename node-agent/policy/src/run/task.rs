@@ -19,11 +19,12 @@ use tokio::time::{Instant, sleep_until};
 use super::pass::{Inputs, Outcome, reconcile};
 use super::update::Update;
 use crate::ack::Ack;
-use crate::checkpoint::{GatewayPods, Objects};
+use crate::checkpoint::{Checkpoints, GatewayPods, Objects};
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
 use crate::metrics::PolicyMetrics;
-use crate::orphans::unlisted;
+use crate::orphans::checkpoint::OrphanCheckpoint;
+use crate::orphans::{Unlisted, unlisted};
 use crate::view::View;
 
 /// The delays after the kernel has refused something.
@@ -43,6 +44,9 @@ pub(super) struct Task {
     dataplane: Arc<Mutex<Dataplane>>,
     inputs: Inputs,
     outputs: Outputs,
+    orphan_checkpoint: OrphanCheckpoint,
+    /// Whether newer rules wait for a server to say if a Pod exists.
+    is_outdated: bool,
     metrics: PolicyMetrics,
     backoff: Backoff,
     retry: Option<Instant>,
@@ -56,18 +60,26 @@ impl Task {
     pub(super) fn new(
         dataplane: Arc<Mutex<Dataplane>>,
         saved: Option<NodeRules>,
-        saved_gateways: BTreeSet<IpAddr>,
+        checkpoints: &Checkpoints,
         logs: bool,
         metrics: PolicyMetrics,
         outputs: Outputs,
     ) -> Self {
         let is_adopted = lock(&dataplane).counters().is_ok_and(|chains| !chains.is_empty());
-        let inputs =
-            Inputs { rules: saved.map(Arc::new), saved_gateways, is_adopted, logs, ..Inputs::default() };
+        let inputs = Inputs {
+            rules: saved.map(Arc::new),
+            orphans: checkpoints.orphans.load(),
+            saved_gateways: checkpoints.load_gateways(),
+            is_adopted,
+            logs,
+            ..Inputs::default()
+        };
         Self {
             dataplane,
             inputs,
             outputs,
+            orphan_checkpoint: checkpoints.orphans.clone(),
+            is_outdated: false,
             metrics,
             backoff: BACKOFF,
             retry: None,
@@ -87,6 +99,7 @@ impl Task {
         let [mut table, mut guard] = lock(&self.dataplane).watches();
         let first = attachments.wait_for(Option::is_some).await?.clone();
         self.inputs.attachments = first.unwrap_or_default();
+        self.update_orphans(Vec::new()).await?;
         let (mut update, mut is_due) = (None, true);
         loop {
             if is_due {
@@ -106,13 +119,13 @@ impl Task {
                 }
                 Some(resolved) = OptionFuture::from(update.as_mut()) => {
                     update = None;
-                    self.set_rules(resolved);
+                    self.set_rules(resolved).await?;
                     true
                 }
                 _ = routes.next() => self.follow_gateways(&mut routes, node),
                 Ok(()) = attachments.changed() => {
                     self.inputs.attachments = attachments.borrow_and_update().clone().unwrap_or_default();
-                    self.inputs.orphans.retain(|orphan| orphan.is_attached(&self.inputs.attachments));
+                    self.update_orphans(Vec::new()).await?;
                     self.inputs.is_adopted = false;
                     true
                 }
@@ -127,7 +140,7 @@ impl Task {
 
     /// `None` unless the objects form a new state.
     fn follow_rules<'a>(
-        &self,
+        &mut self,
         parts: &mut Subscription<NodePolicy>,
         client: &'a Client,
     ) -> Option<BoxFuture<'a, Update>> {
@@ -143,10 +156,15 @@ impl Task {
         let rules = NodeRules::assemble(objects.iter().map(|object| &object.spec))?;
         let unlisted =
             self.inputs.rules.as_ref().map(|before| unlisted(before, &rules, &self.inputs.attachments));
-        Some(Update::resolve(client, Objects(objects), rules, unlisted.unwrap_or_default()).boxed())
+        let unlisted = unlisted.unwrap_or_default();
+        if !unlisted.is_empty() {
+            self.is_outdated = true;
+            self.metrics.in_sync.set(0);
+        }
+        Some(Update::resolve(client, Objects(objects), rules, unlisted).boxed())
     }
 
-    fn set_rules(&mut self, Update { objects, rules, orphans }: Update) {
+    async fn set_rules(&mut self, Update { objects, rules, orphans }: Update) -> anyhow::Result<()> {
         if !std::mem::replace(&mut self.inputs.is_listed, true) {
             // An earlier agent may have ended between a change and its sweep.
             self.inputs.is_adopted = false;
@@ -155,12 +173,30 @@ impl Task {
                 self.outputs.sweep.notify_one();
             }
         }
-        self.inputs.orphans.extend(orphans);
-        self.inputs.orphans.retain(|orphan| {
-            orphan.is_attached(&self.inputs.attachments) && !rules.pods.contains_key(&orphan.pod.uid)
-        });
-        self.inputs.rules = Some(rules);
+        (self.inputs.rules, self.is_outdated) = (Some(rules), false);
+        // The orphans reach the disk before the rules that lack them.
+        self.update_orphans(orphans).await?;
         self.outputs.states.send_replace(objects);
+        Ok(())
+    }
+
+    /// Adds orphans, drops those that have ended or are listed again, and saves a change.
+    async fn update_orphans(&mut self, added: Vec<Unlisted>) -> anyhow::Result<()> {
+        let Inputs { rules, orphans, attachments, .. } = &mut self.inputs;
+        let is_listed =
+            |orphan: &Unlisted| rules.as_ref().is_some_and(|rules| rules.pods.contains_key(&orphan.pod.uid));
+        let all = orphans.iter().cloned().chain(added);
+        let kept: Vec<_> =
+            all.filter(|orphan| orphan.is_attached(attachments) && !is_listed(orphan)).collect();
+        if kept == *orphans {
+            return Ok(());
+        }
+        orphans.clone_from(&kept);
+        let checkpoint = self.orphan_checkpoint.clone();
+        if let Err(error) = spawn_blocking(move || checkpoint.save(kept)).await? {
+            tracing::warn!(%error, "failed to save the deleted pods that still run; a restart of the agent ends their isolation");
+        }
+        Ok(())
     }
 
     /// Returns whether the node has other gateway pods.
@@ -224,7 +260,7 @@ impl Task {
             )
         });
         let warning = failure.or(on_link);
-        self.metrics.in_sync.set((warning.is_none() && self.inputs.is_listed).into());
+        self.metrics.in_sync.set((warning.is_none() && self.inputs.is_listed && !self.is_outdated).into());
         if let Some(warning) = warning.as_ref().filter(|_| warning != self.warned) {
             tracing::warn!("{warning}");
         }

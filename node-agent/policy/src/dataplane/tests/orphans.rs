@@ -1,15 +1,19 @@
 //! The enforcer with an API whose rules no longer list a running pod, while its watch of Pods still has that pod.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use kube::client::Body;
 use litek8s_client::Client;
+use litek8s_crds::policy::NodePolicy;
 use litek8s_daemon::metrics::Metrics;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -18,32 +22,94 @@ use super::network::{Network, TIMEOUT};
 use super::probe::Prober;
 use crate::checkpoint::Checkpoints;
 use crate::fixtures::{PODS, attachment, policy, spec};
-use crate::{Config, Enforcer};
+use crate::{Config, Enforcer, Gate};
 
 fn pod(uid: &str) -> Value {
     json!({"metadata": {"namespace": "shop", "name": "web-2", "uid": uid}})
 }
 
-/// A list of the pod by its name gives `current`, or fails while that is `None`. `reads` counts those lists.
-fn api(current: watch::Receiver<Option<Vec<Value>>>, reads: Arc<AtomicUsize>) -> kube::Client {
-    let answer = move |request: http::Request<Body>| {
-        let uri = request.uri().to_string();
-        let items = if uri.contains("web-2") {
-            reads.fetch_add(1, Ordering::Relaxed);
-            current.borrow().clone()
-        } else {
-            Some(Vec::from_iter(uri.contains("/pods").then(|| pod("pod-2"))))
-        };
-        async move {
-            if uri.contains("watch=") {
+fn part() -> NodePolicy {
+    let mut part = NodePolicy::new("n1", spec(vec![policy("web", 2, json!({"ingress": []}))], Vec::new()));
+    part.metadata.resource_version = Some("1".to_owned());
+    part
+}
+
+#[derive(Clone, Default)]
+struct FakeApi {
+    /// What a list of the pod by its name gives. It fails while this is `None`.
+    pods: watch::Sender<Option<Vec<Value>>>,
+    /// Counts those lists.
+    reads: Arc<AtomicUsize>,
+    /// Whether [`part`] exists.
+    has_part: watch::Sender<bool>,
+}
+
+impl FakeApi {
+    async fn answer(self, uri: String) -> Option<Value> {
+        let has_part = uri.contains("/nodepolicies") && *self.has_part.borrow();
+        if uri.contains("watch=") {
+            if !has_part {
                 std::future::pending::<()>().await;
             }
-            let response = http::Response::builder().status(if items.is_some() { 200 } else { 500 });
-            let list = json!({"metadata": {"resourceVersion": "1"}, "items": items});
-            Ok::<_, Infallible>(response.body(Body::from(list.to_string().into_bytes())).unwrap())
+            self.has_part.subscribe().wait_for(|exists| !exists).await.unwrap();
+            return Some(json!({"type": "DELETED", "object": part()}));
         }
-    };
-    kube::Client::new(tower::service_fn(answer), "shop")
+        let items = if uri.contains("web-2") {
+            self.reads.fetch_add(1, Ordering::Relaxed);
+            self.pods.borrow().clone()?
+        } else if has_part {
+            vec![json!(part())]
+        } else {
+            Vec::from_iter(uri.contains("/pods").then(|| pod("pod-2")))
+        };
+        Some(json!({"metadata": {"resourceVersion": "1"}, "items": items}))
+    }
+
+    fn client(&self) -> Client {
+        let api = self.clone();
+        let service = move |request: http::Request<Body>| {
+            api.clone().answer(request.uri().to_string()).map(|answer| {
+                let response = http::Response::builder().status(if answer.is_some() { 200 } else { 500 });
+                let body = format!("{}\n", answer.unwrap_or_default());
+                Ok::<_, Infallible>(response.body(Body::from(body.into_bytes())).unwrap())
+            })
+        };
+        Client::from_kube(kube::Client::new(tower::service_fn(service), "shop"), "n1")
+    }
+
+    async fn until_retried(&self) {
+        until("a retry", || self.reads.load(Ordering::Relaxed) >= 2).await;
+    }
+}
+
+struct Agent {
+    gate: Gate,
+    metrics: Metrics,
+    shutdown: CancellationToken,
+    task: JoinHandle<anyhow::Result<()>>,
+}
+
+impl Agent {
+    fn start(state_dir: &Path, api: &FakeApi) -> Self {
+        let (metrics, shutdown) = (Metrics::default(), CancellationToken::new());
+        let (enforcer, gate) = Enforcer::new(Config {
+            enabled: true,
+            state_dir: state_dir.to_owned(),
+            client: api.client(),
+            metrics: metrics.clone(),
+        });
+        gate.set_attachments(PODS.map(attachment).into());
+        Self { gate, metrics, task: tokio::spawn(enforcer.run(shutdown.clone())), shutdown }
+    }
+
+    fn is_in_sync(&self) -> bool {
+        self.metrics.encode().unwrap().contains("\nlitek8s_policy_in_sync 1\n")
+    }
+
+    async fn stop(self) {
+        self.shutdown.cancel();
+        self.task.await.unwrap().unwrap();
+    }
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {
@@ -55,45 +121,65 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
     timeout(TIMEOUT, poll).await.expect(what);
 }
 
+fn expect(prober: &mut Prober, network: &Network, is_open: bool, when: &str) {
+    let flows = [
+        (flow("10.42.0.3", "10.42.0.2", "TCP/80"), is_open),
+        (flow("10.42.0.2", "10.42.0.3", "TCP/80"), true),
+    ];
+    prober.expect(network, &flows, when);
+}
+
 #[test]
 fn a_pod_opens_only_when_a_server_says_that_it_exists() {
-    let network = Network::new(false);
-    let mut prober = Prober::default();
-    let mut expect = |is_open, when| {
-        let flows = [
-            (flow("10.42.0.3", "10.42.0.2", "TCP/80"), is_open),
-            (flow("10.42.0.2", "10.42.0.3", "TCP/80"), true),
-        ];
-        prober.expect(&network, &flows, when);
-    };
+    let (network, mut prober) = (Network::new(false), Prober::default());
     let mut scenario = async |case, pods, is_open| {
-        let directory = tempfile::tempdir().unwrap();
-        let saved = [spec(vec![policy("web", 2, json!({"ingress": []}))], Vec::new())];
-        Checkpoints::new(directory.path()).rules.save(&saved).unwrap();
-        let (current, reads, metrics) = (watch::Sender::new(None), Arc::default(), Metrics::default());
-        let (enforcer, gate) = Enforcer::new(Config {
-            enabled: true,
-            state_dir: directory.path().to_owned(),
-            client: Client::from_kube(api(current.subscribe(), Arc::clone(&reads)), "n1"),
-            metrics: metrics.clone(),
-        });
-        gate.set_attachments(PODS.map(attachment).into());
-        let shutdown = CancellationToken::new();
-        let task = tokio::spawn(enforcer.run(shutdown.clone()));
+        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+        Checkpoints::new(directory.path()).rules.save(&[part().spec]).unwrap();
+        let agent = Agent::start(directory.path(), &api);
 
-        until("a retry", || reads.load(Ordering::Relaxed) >= 2).await;
-        expect(false, "no answer");
-        current.send_replace(Some(pods));
-        until("the new rules", || metrics.encode().unwrap().contains("\nlitek8s_policy_in_sync 1\n")).await;
-        expect(is_open, case);
-        shutdown.cancel();
-        task.await.unwrap().unwrap();
+        api.until_retried().await;
+        expect(&mut prober, &network, false, "no answer");
+        api.pods.send_replace(Some(pods));
+        until("the new rules", || agent.is_in_sync()).await;
+        expect(&mut prober, &network, is_open, case);
+        agent.stop().await;
+
+        let agent = Agent::start(directory.path(), &api);
+        until("the rules after a restart", || agent.is_in_sync()).await;
+        expect(&mut prober, &network, is_open, &format!("{case}, and the agent has restarted"));
+        agent.gate.set_attachments(PODS[1..].iter().copied().map(attachment).collect());
+        until("no saved orphan", || Checkpoints::new(directory.path()).orphans.load().is_empty()).await;
+        agent.stop().await;
     };
     network.node.run(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(scenario("its policy was deleted", vec![pod("pod-2")], true));
         runtime.block_on(scenario("it was deleted", Vec::new(), false));
         runtime.block_on(scenario("another pod has its name", vec![pod("other")], false));
+        Ok(())
+    });
+}
+
+#[test]
+fn the_node_is_not_in_sync_while_newer_rules_wait() {
+    let (network, mut prober) = (Network::new(false), Prober::default());
+    let mut scenario = async || {
+        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+        api.has_part.send_replace(true);
+        let agent = Agent::start(directory.path(), &api);
+        until("the first rules", || agent.is_in_sync()).await;
+
+        api.has_part.send_replace(false);
+        api.until_retried().await;
+        assert!(!agent.is_in_sync());
+        expect(&mut prober, &network, false, "no answer");
+        api.pods.send_replace(Some(vec![pod("pod-2")]));
+        until("the new rules", || agent.is_in_sync()).await;
+        expect(&mut prober, &network, true, "its policy was deleted");
+        agent.stop().await;
+    };
+    network.node.run(|| {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
         Ok(())
     });
 }
