@@ -161,7 +161,9 @@ pub(crate) async fn a_full_disk_blocks_no_container(node: Node) {
     rustix::mount::mount("tmpfs", &disk, "tmpfs", MountFlags::empty(), c"size=1m").unwrap();
     std::fs::write(disk.join("ballast"), vec![1; 1_000_000]).unwrap();
     let sandbox = node.open().await.create_sandbox(pod("a")).await.unwrap();
-    sandbox.start(node.shell("app", "sleep 600")).await.unwrap();
+    sandbox.start(node.shell("app", "touch /up; exec sleep 600")).await.unwrap();
+    // Until its exec, process 1 is the runtime's, whose descriptors are not accessible.
+    exec(&sandbox, "app", "until [ -e /up ]; do sleep 0.05; done").await;
     exec(&sandbox, "app", "yes 0123456789 | head -n 50000 >/proc/1/fd/1").await;
     std::fs::remove_file(disk.join("ballast")).unwrap();
     let has_room = async || {
