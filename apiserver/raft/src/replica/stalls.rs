@@ -40,6 +40,8 @@ pub(super) async fn watch_disk(
             && let Some(inner) = replica.upgrade()
         {
             hand_over(Replica { inner }, stalled).await;
+            // Without a successor that fails at once, and the disk is still stalled.
+            sleep(limit / CHECKS).await;
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::process::{Command, Output};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The environment variable with the only seed that this process has to run.
 const ALONE: &str = "LITEK8S_SIM_SEED";
@@ -15,6 +16,8 @@ const FACTS: &str = "LITEK8S_SIM_FACTS";
 
 /// The default number of seeds; it takes about a minute of one core.
 const DEFAULT: u64 = 20;
+/// A guard against a task that never sleeps, which stops the virtual time. A seed takes seconds.
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().unwrap())
@@ -44,6 +47,11 @@ fn verdict(seed: u64) -> Result<String, String> {
 #[test]
 fn one_seed() {
     let Some(seed) = number(ALONE) else { return };
+    std::thread::spawn(|| {
+        std::thread::sleep(TIMEOUT);
+        eprintln!("VIOLATED no end after {TIMEOUT:?} of real time: a task may be in a busy loop");
+        std::process::exit(1);
+    });
     // A new thread, so that the keys of its hash maps do not depend on what ran before.
     let ended = std::thread::spawn(move || crate::simulate(seed)).join().unwrap();
     let show = number(FACTS).is_some();
@@ -91,6 +99,14 @@ fn every_seed_keeps_the_invariants() {
     });
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{} of {} seeds failed: {failures:?}", failures.len(), end - first);
+}
+
+/// In these seeds the leader's disk stalls while no other server can take over.
+#[test]
+fn a_stalled_leader_without_a_successor_sleeps_between_attempts() {
+    for seed in [1_798_740_752, 1_798_741_520] {
+        verdict(seed).unwrap();
+    }
 }
 
 #[test]
