@@ -238,13 +238,19 @@ impl Cluster {
             }
         }
         for member in &members {
-            self.history.observe(member);
-            assert_eq!(
-                member.replica.view().revision(),
-                revision,
-                "server {} behind a barrier",
+            let seen = member.replica.view().revision();
+            assert!(
+                seen >= revision,
+                "server {} is at {seen} behind a barrier, not {revision}",
                 member.server
             );
+        }
+        // A write with an unknown outcome may have been applied meanwhile.
+        if members.iter().any(|member| member.replica.view().revision() > revision) {
+            return false;
+        }
+        for member in &members {
+            self.history.observe(member);
             self.history.note(Fact::Settled { server: member.server, revision });
         }
         true
