@@ -144,6 +144,20 @@ async fn watches_share_connections_and_never_take_all_streams() {
 }
 
 #[tokio::test]
+async fn only_a_client_without_another_server_waits_for_a_busy_one() {
+    let server = Server::start(Vec::new()).await;
+    let busy = server.handshakes.write().await;
+    let get = async |client: kube::Client| client.request_text(http::Request::new(Vec::new())).await;
+    let waiting = tokio::spawn(get(transport::http1_client(server.config()).unwrap()));
+    eventually("its connection", || server.connections() == 1).await;
+
+    let error = get(transport::client(server.config()).unwrap()).await.unwrap_err().to_string();
+    assert!(error.contains("no answer within 5s"), "{error}");
+    drop(busy);
+    waiting.await.unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn requests_go_through_the_proxy_with_its_credentials() {
     let server = Server::start(vec![service("a", 1)]).await;
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -28,6 +28,8 @@ use super::proxy;
 
 /// The time limit for TCP's handshake, and again for that of TLS, unless the configuration has a shorter one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit for TLS on an exclusive connection. Its caller has no other server, so it waits for a busy one.
+const EXCLUSIVE_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The idle time before the first keepalive probe, and the interval of further ones.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// The idle time of an upgraded connection, which is given up much later. It limits how long a reset goes unnoticed.
@@ -66,7 +68,8 @@ pub(super) struct Dialer {
     tls: Option<(rustls::ClientConfig, ServerName<'static>)>,
     /// A pod's CA, which is read for each connection because it may be rotated.
     ca_file: Option<PathBuf>,
-    timeout: Duration,
+    /// The configuration's limit for each handshake.
+    max_timeout: Duration,
 }
 
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -108,7 +111,7 @@ impl Dialer {
             proxy: config.proxy_url.as_ref().map(|url| proxy::parse(url, &server)).transpose()?,
             tls,
             ca_file: config.root_cert_file.clone().filter(|_| !config.accept_invalid_certs),
-            timeout: config.connect_timeout.map_or(CONNECT_TIMEOUT, |given| given.min(CONNECT_TIMEOUT)),
+            max_timeout: config.connect_timeout.unwrap_or(Duration::MAX),
             server,
         })
     }
@@ -124,17 +127,26 @@ impl Dialer {
 
     async fn connect(&self, purpose: Purpose) -> anyhow::Result<Sender> {
         let (begun, mut path) = (Instant::now(), RttEstimator::default());
-        let tcp = self.limited(self.tcp(purpose)).await?;
+        let tcp = self.limited(CONNECT_TIMEOUT, self.tcp(purpose)).await?;
         path.record(begun.elapsed());
         if purpose == Purpose::Requests {
             SockRef::from(&tcp).set_tcp_user_timeout(Some(path.timeout(USER_TIMEOUT, MAX_USER_TIMEOUT)))?;
         }
-        self.limited(self.handshake(tcp, purpose)).await
+        let timeout = match purpose {
+            Purpose::Exclusive => EXCLUSIVE_HANDSHAKE_TIMEOUT,
+            Purpose::Requests | Purpose::Upgrade => CONNECT_TIMEOUT,
+        };
+        self.limited(timeout, self.handshake(tcp, purpose)).await
     }
 
-    async fn limited<T>(&self, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-        let ended = tokio::time::timeout(self.timeout, step).await;
-        ended.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {:?}", self.timeout)))
+    async fn limited<T>(
+        &self,
+        timeout: Duration,
+        step: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let timeout = timeout.min(self.max_timeout);
+        let ended = tokio::time::timeout(timeout, step).await;
+        ended.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {timeout:?}")))
     }
 
     async fn handshake(&self, tcp: TcpStream, purpose: Purpose) -> anyhow::Result<Sender> {

@@ -16,6 +16,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
 use socket2::{SockFilter, SockRef, Socket};
 use tokio::net::TcpListener;
+use tokio::sync::RwLock;
 
 type Chunk = Result<Frame<Bytes>, Infallible>;
 
@@ -25,6 +26,8 @@ pub(crate) struct Server {
     ca: Vec<u8>,
     /// Its own certificate, in PEM.
     pub(crate) certificate: String,
+    /// TLS handshakes wait while it is locked for writing.
+    pub(crate) handshakes: Arc<RwLock<()>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -56,13 +59,14 @@ impl Server {
         let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
         let mut config =
             rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let state = Arc::new(Mutex::new(State { items, ..State::default() }));
         let server = Self {
             address: listener.local_addr().unwrap(),
             ca: authority.der().to_vec(),
             certificate: identity.certificate.clone(),
+            handshakes: Arc::default(),
             state,
         };
         tokio::spawn(server.clone().accept(listener, Arc::new(config).into()));
@@ -75,8 +79,13 @@ impl Server {
             self.state().sockets.push(SockRef::from(&stream).try_clone().unwrap());
             let (server, tls) = (self.clone(), tls.clone());
             tokio::spawn(async move {
+                drop(server.handshakes.read().await);
                 let Ok(stream) = tls.accept(stream).await else { return };
                 let service = hyper::service::service_fn(move |request| server.clone().answer(request));
+                if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
+                    let http = hyper::server::conn::http1::Builder::new();
+                    return drop(http.serve_connection(TokioIo::new(stream), service).await);
+                }
                 let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
                 let _ =
                     http.max_concurrent_streams(100).serve_connection(TokioIo::new(stream), service).await;
