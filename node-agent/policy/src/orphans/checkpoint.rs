@@ -27,11 +27,16 @@ impl OrphanCheckpoint {
 
     /// None if the file cannot be used.
     pub(crate) fn load(&self) -> Vec<Unlisted> {
-        let stored = self.0.load::<Stored>().inspect_err(|error| {
+        self.read().unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to load the deleted pods that still run; they are no longer isolated");
-        });
-        let stored = stored.ok().flatten().filter(|stored| stored.version == VERSION);
-        stored.map(|stored| stored.pods).unwrap_or_default()
+            Vec::new()
+        })
+    }
+
+    fn read(&self) -> anyhow::Result<Vec<Unlisted>> {
+        let Some(Stored { version, pods }) = self.0.load()? else { return Ok(Vec::new()) };
+        anyhow::ensure!(version == VERSION, "{} has the unknown version {version}", self.0.path().display());
+        Ok(pods)
     }
 
     /// Blocks until the disk has them.
@@ -59,5 +64,13 @@ mod tests {
 
         checkpoint.save(Vec::new()).unwrap();
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_unknown_version_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(FILE), r#"{"version": 2, "pods": []}"#).unwrap();
+        let error = OrphanCheckpoint::new(directory.path()).read().unwrap_err().to_string();
+        assert!(error.contains(FILE) && error.contains("version 2"), "{error}");
     }
 }

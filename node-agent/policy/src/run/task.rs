@@ -29,6 +29,8 @@ use crate::view::View;
 
 /// The delays after the kernel has refused something.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+/// The pause before a failed save of the orphans is repeated.
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the other tasks follow.
 pub(super) struct Outputs {
@@ -45,6 +47,8 @@ pub(super) struct Task {
     inputs: Inputs,
     outputs: Outputs,
     orphan_checkpoint: OrphanCheckpoint,
+    /// When to save the orphans again, if that has failed.
+    save_retry: Option<Instant>,
     /// Whether newer rules wait for a server to say if a Pod exists.
     is_outdated: bool,
     metrics: PolicyMetrics,
@@ -79,6 +83,7 @@ impl Task {
             inputs,
             outputs,
             orphan_checkpoint: checkpoints.orphans.clone(),
+            save_retry: None,
             is_outdated: false,
             metrics,
             backoff: BACKOFF,
@@ -134,6 +139,10 @@ impl Task {
                     true
                 }
                 Some(()) = OptionFuture::from(self.retry.map(sleep_until)) => true,
+                Some(()) = OptionFuture::from(self.save_retry.map(sleep_until)) => {
+                    self.update_orphans(Vec::new()).await?;
+                    false
+                }
             };
         }
     }
@@ -188,14 +197,16 @@ impl Task {
         let all = orphans.iter().cloned().chain(added);
         let kept: Vec<_> =
             all.filter(|orphan| orphan.is_attached(attachments) && !is_listed(orphan)).collect();
-        if kept == *orphans {
+        if kept == *orphans && self.save_retry.is_none() {
             return Ok(());
         }
         orphans.clone_from(&kept);
         let checkpoint = self.orphan_checkpoint.clone();
-        if let Err(error) = spawn_blocking(move || checkpoint.save(kept)).await? {
-            tracing::warn!(%error, "failed to save the deleted pods that still run; a restart of the agent ends their isolation");
+        let error = spawn_blocking(move || checkpoint.save(kept)).await?.err();
+        if let Some(error) = error.as_ref().filter(|_| self.save_retry.is_none()) {
+            tracing::warn!(%error, "failed to save the deleted pods that still run, retrying");
         }
+        self.save_retry = error.map(|_| Instant::now() + SAVE_RETRY_INTERVAL);
         Ok(())
     }
 

@@ -183,3 +183,28 @@ fn the_node_is_not_in_sync_while_newer_rules_wait() {
         Ok(())
     });
 }
+
+#[test]
+fn a_failed_save_of_an_orphan_is_repeated() {
+    let (network, mut prober) = (Network::new(false), Prober::default());
+    let mut scenario = async || {
+        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+        let (checkpoints, file) =
+            (Checkpoints::new(directory.path()), directory.path().join("orphaned-pods.json"));
+        checkpoints.rules.save(&[part().spec]).unwrap();
+        // No file can replace a directory.
+        std::fs::create_dir(&file).unwrap();
+        api.pods.send_replace(Some(Vec::new()));
+        let agent = Agent::start(directory.path(), &api);
+        until("the new rules", || agent.is_in_sync()).await;
+        expect(&mut prober, &network, false, "it is not saved");
+
+        std::fs::remove_dir(&file).unwrap();
+        until("the saved orphan", || checkpoints.orphans.load().len() == 1).await;
+        agent.stop().await;
+    };
+    network.node.run(|| {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
+        Ok(())
+    });
+}
