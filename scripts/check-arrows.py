@@ -22,7 +22,7 @@ ARROWS = {
     "promql": set(),
     "web": {"podspec", "doctor", "inspect", "client", "policy-compiler", "crds", "daemon"},
     "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"}
-    | {"attach", "backup-controller", "liveness", "oidc"},
+    | {"attach", "backup-controller", "liveness", "oidc", "reconcile"},
     "api-vip": {"cluster", "kernel", "daemon"},
     "oidc": {"cel", "machinery", "daemon"},
     "attach": {"store", "podspec"},

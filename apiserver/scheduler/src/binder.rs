@@ -9,19 +9,20 @@ mod claim;
 mod ephemeral;
 pub(crate) mod local_path;
 mod volume;
-mod work_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use litek8s_reconcile::work_queue::WorkQueue;
+
+use crate::action::backoff;
 use crate::cluster::replace;
 use crate::node::NodeInfo;
 use crate::object::Object;
 use crate::pod::PodInfo;
 use crate::storage::{Claim, Storage, Volume};
 use crate::{Action, Change, Event, Key, Kind, LocalPath, Outcome, Task};
-use work_queue::WorkQueue;
 
 /// What a task of the binder is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +55,7 @@ pub struct Binder {
     /// The `local-path` volumes that a container has mounted, until they say so.
     mounted: BTreeSet<String>,
     holds: local_path::Holds,
-    queue: WorkQueue<Item>,
+    queue: WorkQueue<Item, Duration>,
     /// The last message about each item that waits, so that it is recorded once.
     messages: BTreeMap<Item, String>,
 }
@@ -154,13 +155,15 @@ impl Binder {
 
     /// The time from which [`Binder::next_task`] has an item to examine, unless something changes before.
     pub fn next_due(&self) -> Option<Duration> {
-        self.queue.next_due().into_iter().chain(self.holds.next_due()).min()
+        let queued = if self.queue.is_empty() { self.queue.next_timer() } else { Some(Duration::ZERO) };
+        queued.into_iter().chain(self.holds.next_due()).min()
     }
 
     /// Examines one item, if one is due. `None` also if it needs no write.
     pub fn next_task(&mut self, now: Duration) -> Option<Task<Item>> {
         self.queue.extend(self.holds.expire(now).map(Item::Volume));
-        let id = self.queue.pop(now)?;
+        self.queue.fire_timers(now);
+        let id = self.queue.pop()?;
         if let Item::Volume(name) = &id {
             self.holds.observe(name, self.storage.volumes.get(name).map(Arc::as_ref), now);
         }
@@ -178,7 +181,7 @@ impl Binder {
             }
         };
         if actions.is_empty() || is_repeated {
-            self.queue.finish(id, Outcome::Done, now);
+            self.queue.done(id, None, now);
             return None;
         }
         Some(Task { id, actions, on_failure })
@@ -213,6 +216,10 @@ impl Binder {
 
     /// Takes the outcome of a task. After a failure the item is examined again.
     pub fn finish(&mut self, item: Item, outcome: Outcome, now: Duration) {
-        self.queue.finish(item, outcome, now);
+        if outcome == Outcome::Done {
+            return self.queue.done(item, None, now);
+        }
+        let until = now + backoff(outcome, self.queue.failures(&item));
+        self.queue.back_off(item, until);
     }
 }

@@ -21,7 +21,7 @@ use super::controller::{Context, Controller, Outcome, Work, Writes, propose};
 use super::lifecycle::Uids;
 use super::stall::StallDetector;
 use super::throttle::Throttle;
-use super::work_queue::WorkQueue;
+use super::work_queue::{WorkQueue, retry};
 use crate::api::Api;
 use crate::api::registry::Table;
 use crate::coalescing::Coalescing;
@@ -115,7 +115,7 @@ struct Entry {
 
 impl Entry {
     fn new(controller: Box<dyn Controller>, api: &Api) -> Self {
-        let queue = WorkQueue::new(api.metrics.work_queue(controller.name()));
+        let queue = WorkQueue::with_observer(api.metrics.work_queue(controller.name()));
         Self { controller, queue, writing: 0, throttle: Throttle::new(Instant::now()) }
     }
 }
@@ -327,7 +327,7 @@ impl Executor {
                 }
             }
         }
-        queue.retry(key.object, key.requeue_at, snapshot.now);
+        retry(queue, key.object, key.requeue_at, snapshot.now);
     }
 }
 

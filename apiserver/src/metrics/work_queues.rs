@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use litek8s_reconcile::work_queue::Observer;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -57,14 +58,14 @@ pub(crate) struct QueueMetrics {
     queued_at: VecDeque<Instant>,
 }
 
-impl QueueMetrics {
-    pub(crate) fn pushed(&mut self) {
+impl Observer for QueueMetrics {
+    fn pushed(&mut self) {
         self.queued_at.push_back(Instant::now());
         self.families.adds.get_or_create(&self.labels).inc();
         self.families.depths.get_or_create(&self.labels).inc();
     }
 
-    pub(crate) fn popped(&mut self) {
+    fn popped(&mut self) {
         let Some(since) = self.queued_at.pop_front() else { return };
         self.families.waits.get_or_create(&self.labels).observe(since.elapsed().as_secs_f64());
         self.families.depths.get_or_create(&self.labels).dec();
