@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use litek8s_reconcile::selector;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -59,13 +60,13 @@ impl Selector {
 
 impl Requirement {
     fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        let value = labels.get(&self.key);
-        match self.operator {
-            Operator::In => value.is_some_and(|value| self.values.contains(value)),
-            Operator::NotIn => !value.is_some_and(|value| self.values.contains(value)),
-            Operator::Exists => value.is_some(),
-            Operator::DoesNotExist => value.is_none(),
-        }
+        let operator = match self.operator {
+            Operator::In => selector::Operator::In,
+            Operator::NotIn => selector::Operator::NotIn,
+            Operator::Exists => selector::Operator::Exists,
+            Operator::DoesNotExist => selector::Operator::DoesNotExist,
+        };
+        operator.matches(labels.get(&self.key).map(String::as_str), &self.values)
     }
 }
 

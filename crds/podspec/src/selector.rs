@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use litek8s_reconcile::selector::Operator;
 
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
@@ -18,17 +19,16 @@ pub fn matches_labels(selector: &LabelSelector, labels: &Labels) -> bool {
 
 /// Whether the value of a label, or its absence, satisfies a requirement. An unknown operator matches nothing.
 pub(crate) fn satisfies(value: Option<&String>, operator: &str, values: &[String]) -> bool {
-    let is_listed = || value.is_some_and(|value| values.contains(value));
-    let numbers = || Some((value?.parse::<i64>().ok()?, values.first()?.parse::<i64>().ok()?));
-    match operator {
-        "In" => is_listed(),
-        "NotIn" => !is_listed(),
-        "Exists" => value.is_some(),
-        "DoesNotExist" => value.is_none(),
-        "Gt" => numbers().is_some_and(|(value, bound)| value > bound),
-        "Lt" => numbers().is_some_and(|(value, bound)| value < bound),
-        _ => false,
-    }
+    let operator = match operator {
+        "In" => Operator::In,
+        "NotIn" => Operator::NotIn,
+        "Exists" => Operator::Exists,
+        "DoesNotExist" => Operator::DoesNotExist,
+        "Gt" => Operator::Gt,
+        "Lt" => Operator::Lt,
+        _ => return false,
+    };
+    operator.matches(value.map(String::as_str), values)
 }
 
 #[cfg(test)]

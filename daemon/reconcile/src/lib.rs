@@ -1,8 +1,9 @@
-//! What all control loops do alike: work queues, the delays of a backoff, timeouts by round trips, and the transition time of a condition.
+//! What all control loops do alike: work queues, label matching, backoff, timeouts by round trips, and the transition time of a condition.
 //!
 //! It has no dependency, clock or randomness, so that the pure crates and the daemons can both use it.
 
 pub mod backoff;
 pub mod condition;
 pub mod rtt;
+pub mod selector;
 pub mod work_queue;

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use litek8s_reconcile::selector;
 use serde_json::Value;
 
 use super::SelectorError;
@@ -108,22 +109,15 @@ impl Requirement {
     }
 
     fn admits(&self, label: Option<&str>) -> bool {
-        let held = |value: &str| self.values.iter().any(|v| v == value);
-        match self.operator {
-            Operator::In | Operator::Equals | Operator::DoubleEquals => label.is_some_and(held),
-            Operator::NotIn | Operator::NotEquals => !label.is_some_and(held),
-            Operator::Exists => label.is_some(),
-            Operator::DoesNotExist => label.is_none(),
-            Operator::GreaterThan | Operator::LessThan => {
-                let number = |text: &str| text.parse::<i64>().ok();
-                let (Some(have), Some(bound)) =
-                    (label.and_then(number), self.values.first().and_then(|v| number(v)))
-                else {
-                    return false;
-                };
-                if self.operator == Operator::GreaterThan { have > bound } else { have < bound }
-            }
-        }
+        let operator = match self.operator {
+            Operator::In | Operator::Equals | Operator::DoubleEquals => selector::Operator::In,
+            Operator::NotIn | Operator::NotEquals => selector::Operator::NotIn,
+            Operator::Exists => selector::Operator::Exists,
+            Operator::DoesNotExist => selector::Operator::DoesNotExist,
+            Operator::GreaterThan => selector::Operator::Gt,
+            Operator::LessThan => selector::Operator::Lt,
+        };
+        operator.matches(label, &self.values)
     }
 }
 
