@@ -34,7 +34,7 @@ pub use litek8s_daemon::backoff::Retry as Backoff;
 pub use node_status::{Condition, ConditionStatus, NodeStatusPart, NodeStatusWriter, Registration};
 pub use session::Session;
 pub use source::Source;
-pub use watch::{Change, Object, Selector, Subscription, Unreadable, list, watcher};
+pub use watch::{Change, Object, Selector, Subscription, Unreadable, list, try_watcher, watcher};
 
 /// The field manager of everything an agent writes.
 pub const FIELD_MANAGER: &str = "litek8s-agent";

@@ -17,7 +17,7 @@ mod split;
 use kube::Resource;
 use serde::de::DeserializeOwned;
 
-pub use decode::{Unreadable, list, watcher};
+pub use decode::{Unreadable, list, try_watcher, watcher};
 pub(crate) use shared::Watches;
 pub use shared::{Change, Subscription};
 

@@ -15,10 +15,10 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{self, watcher};
+use kube::runtime::watcher::Event;
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::transport::http1_client;
+use litek8s_client::{Selector, watcher};
 use litek8s_crds::{VipAddress, names};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -124,14 +124,12 @@ async fn renew(client: Client, node: String) {
 
 /// Writes the status of every VipAddress of this node once, without end.
 async fn hold(client: Client, node: String, told: Arc<AtomicUsize>) {
-    let mine = watcher::Config::default().labels(&format!("{}={node}", names::LABEL_NODE_NAME));
-    let mut seen = std::pin::pin!(
-        watcher(Api::<VipAddress>::all(client.clone()), mine).default_backoff().applied_objects()
-    );
+    let mine = Selector::all().labels(&format!("{}={node}", names::LABEL_NODE_NAME));
+    let mut seen = watcher::<VipAddress, _>(client.clone(), mine, |_| None).boxed();
     // The next event may still show the object as it was before our update.
     let mut said = BTreeSet::new();
     while let Some(next) = seen.next().await {
-        let Ok(address) = next else { continue };
+        let (Event::InitApply(address) | Event::Apply(address)) = next else { continue };
         let Some(conditions) = conditions(&address) else { continue };
         let saying = (address.uid(), address.metadata.deletion_timestamp.is_some());
         if said.contains(&saying) {

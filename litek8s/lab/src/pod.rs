@@ -13,11 +13,10 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
-use kube::core::PartialObjectMeta;
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::watch_object;
+use kube::runtime::watcher::Event;
 use kube::{Api, ResourceExt};
 use litek8s_client::transport::http1_client;
+use litek8s_client::{Selector, watcher};
 use litek8s_daemon::eprintln;
 use litek8s_kernel::Netns;
 use serde_json::{Value, json};
@@ -208,12 +207,17 @@ fn code(ended: ExitStatus) -> i32 {
 
 /// Waits until the Pod is deleted. While the API is unreachable, it counts as existing.
 async fn deleted(pods: &Api<Pod>, name: &str) {
-    let namespace = pods.namespace().unwrap_or_default();
-    let metadata = Api::<PartialObjectMeta<Pod>>::namespaced(pods.clone().into_client(), namespace);
-    let mut seen = std::pin::pin!(watch_object(metadata, name).default_backoff());
-    while let Some(pod) = seen.next().await {
-        if pod.is_ok_and(|pod| pod.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some())) {
-            return;
+    let selector = Selector::named(name).in_namespace(pods.namespace().unwrap_or_default());
+    let mut events = watcher::<Pod, _>(pods.clone().into_client(), selector, |_| None).boxed();
+    let mut exists = false;
+    while let Some(event) = events.next().await {
+        match event {
+            Event::Init => exists = false,
+            Event::InitApply(pod) | Event::Apply(pod) if pod.metadata.deletion_timestamp.is_none() => {
+                exists = true;
+            }
+            Event::InitDone if exists => {}
+            Event::InitApply(_) | Event::InitDone | Event::Apply(_) | Event::Delete(_) => return,
         }
     }
 }

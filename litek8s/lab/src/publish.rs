@@ -14,9 +14,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Service;
-use kube::runtime::{reflector, watcher};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
+use kube::runtime::reflector;
+use kube::runtime::watcher::Event;
 use litek8s_client::transport::http1_client;
+use litek8s_client::{Selector, watcher};
 use litek8s_crds::{Port, PortProtocol};
 use serde::{Deserialize, Serialize};
 use tokio::io::copy_bidirectional;
@@ -29,7 +31,7 @@ use crate::{ClusterName, Running, Topology, faults, network, ready};
 
 /// The time limit for a connection from one node; then the next node is tried.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause after a failed watch or `accept`.
+/// The pause after a failed `accept`.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// A port on the host.
@@ -79,19 +81,14 @@ pub(crate) async fn run(name: &ClusterName, stop: CancellationToken) -> Result<(
 
 async fn follow(directory: &Directory, state: &State) -> Result<()> {
     let client = http1_client(ready::config(&directory.kubeconfig()).await?)?;
-    let (services, writer) = reflector::store();
-    let mut events =
-        reflector(writer, watcher(Api::<Service>::all(client), watcher::Config::default())).boxed();
+    let (services, mut writer) = reflector::store();
+    let mut events = watcher::<Service, _>(client, Selector::all(), |_| None).boxed();
     let (host, topology) = (loopback(state), Arc::new(state.topology()));
     let mut open: BTreeMap<Frontend, (SocketAddr, AbortOnDropHandle<()>)> = BTreeMap::new();
     while let Some(event) = events.next().await {
-        match event {
-            Ok(watcher::Event::Init | watcher::Event::InitApply(_)) => continue,
-            Ok(_) => {}
-            Err(_) => {
-                tokio::time::sleep(RETRY).await;
-                continue;
-            }
+        writer.apply_watcher_event(&event);
+        if matches!(event, Event::Init | Event::InitApply(_)) {
+            continue;
         }
         let mut wanted: Vec<Frontend> =
             services.state().iter().flat_map(|service| frontends(service)).collect();

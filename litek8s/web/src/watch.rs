@@ -10,9 +10,10 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::api::{ApiResource, DynamicObject};
+use kube::api::ApiResource;
 use kube::runtime::watcher;
-use kube::{Api, Client, Resource};
+use kube::{Client, Resource};
+use litek8s_client::{Selector, try_watcher};
 use litek8s_crds::VipAddress;
 use litek8s_crds::policy::ClusterNetworkPolicy;
 use litek8s_daemon::backoff::Retry;
@@ -24,8 +25,6 @@ use tracing::subscriber::NoSubscriber;
 
 /// How often a kind is tried again that is forbidden or absent, or listed if it may not be watched.
 const POLL: Duration = Duration::from_secs(10);
-/// The server ends a watch after this many seconds, before the client's read timeout would.
-const WATCH_SECONDS: u32 = 60;
 
 /// Written by the watches, read by requests. The kinds that are not watched stay empty.
 #[derive(Debug, Clone, Default)]
@@ -120,10 +119,9 @@ impl Watch {
         let mut retry = Retry::new(Duration::from_millis(500), POLL);
         loop {
             let started = Instant::now();
-            let everywhere = Api::all_with(self.client.clone(), &self.kind.resource);
-            let mut ending = self.follow(everywhere, Access::Complete).await;
+            let mut ending = self.follow(Selector::all(), Access::Complete).await;
             if self.kind.namespaced && matches!(ending, Ending::ListForbidden(_)) {
-                let own = Api::namespaced_with(self.client.clone(), &self.namespace, &self.kind.resource);
+                let own = Selector::namespace(&self.namespace);
                 ending = self.follow(own, Access::Namespace(self.namespace.clone())).await;
             }
             // A list alone is no success: a watch that always fails at once must not cause list after list.
@@ -147,21 +145,22 @@ impl Watch {
     }
 
     /// Every error ends it, because only a new list shows that the cluster answers again.
-    async fn follow(&self, api: Api<DynamicObject>, access: Access) -> Ending {
-        let mut events = watcher::watcher(api, watcher::Config::default().timeout(WATCH_SECONDS)).boxed();
-        let mut list = Vec::new();
-        // The watcher logs every refusal as a warning. The page shows it once.
+    async fn follow(&self, selector: Selector, access: Access) -> Ending {
+        let mut events = try_watcher(self.client.clone(), &self.kind.resource, selector);
+        let (mut list, mut is_listing) = (Vec::new(), true);
+        // kube logs a warning for each refusal that is no Status. The page shows it once.
         let silent = tracing::Dispatch::new(NoSubscriber::default());
         while let Some(event) = events.next().with_subscriber(silent.clone()).await {
             match event {
                 Ok(watcher::Event::Init) => list.clear(),
                 Ok(watcher::Event::InitApply(object)) => list.push(object),
                 Ok(watcher::Event::InitDone) => {
+                    is_listing = false;
                     self.send(Update::Listed(access.clone(), std::mem::take(&mut list)));
                 }
                 Ok(watcher::Event::Apply(object)) => self.send(Update::Applied(Box::new(object))),
                 Ok(watcher::Event::Delete(object)) => self.send(Update::Deleted(Box::new(object))),
-                Err(error) => return ending(error),
+                Err(error) => return ending(error.into(), is_listing),
             }
         }
         Ending::Expired
@@ -172,18 +171,9 @@ impl Watch {
     }
 }
 
-fn ending(error: watcher::Error) -> Ending {
-    let (listing, error) = match error {
-        watcher::Error::InitialListFailed(error) => (true, error),
-        watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => (false, error),
-        watcher::Error::WatchError(status) => (false, kube::Error::Api(status)),
-        watcher::Error::NoResourceVersion => {
-            return Ending::Failed(Failure::new(None, "the list has no resourceVersion"));
-        }
-    };
-    let failure = Failure::from(anyhow::Error::from(error));
+fn ending(failure: Failure, is_listing: bool) -> Ending {
     match failure.code {
-        Some(403) if listing => Ending::ListForbidden(failure),
+        Some(403) if is_listing => Ending::ListForbidden(failure),
         Some(403) => Ending::WatchForbidden,
         Some(404) => Ending::Absent,
         Some(410) => Ending::Expired,

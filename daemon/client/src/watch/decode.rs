@@ -2,9 +2,12 @@
 
 use std::any::Any;
 
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::Resource;
+use kube::api::{ApiResource, DynamicObject};
 use kube::runtime::watcher::Event;
 use serde::Deserialize;
 
@@ -56,6 +59,28 @@ pub fn watcher<K: Object, F: FnMut(&Unreadable) -> Option<K> + Send>(
             Event::Delete(json) => read(&json, true).map(Event::Delete),
         })
     })
+}
+
+/// Like [`watcher`], for a caller that shows failures, and for a kind that is known only at run time. The first
+/// failure ends the stream; that of a request is a [`kube::Error`].
+pub fn try_watcher(
+    kube: kube::Client,
+    resource: &ApiResource,
+    selector: Selector,
+) -> BoxStream<'static, anyhow::Result<Event<DynamicObject>>> {
+    let path = DynamicObject::url_path(resource, selector.namespace.as_deref());
+    let list_watch = ListWatch::new(Collection { kube, kind: resource.kind.clone(), path, selector });
+    let next = |mut events: ListWatch| async move {
+        let event = match events.try_next().await? {
+            Event::Init => Event::Init,
+            Event::InitApply(json) => Event::InitApply(litek8s_codec::decode(&json)?),
+            Event::InitDone => Event::InitDone,
+            Event::Apply(json) => Event::Apply(litek8s_codec::decode(&json)?),
+            Event::Delete(json) => Event::Delete(litek8s_codec::decode(&json)?),
+        };
+        anyhow::Ok(Some((event, events)))
+    };
+    stream::try_unfold(list_watch, next).boxed()
 }
 
 /// Lists the objects that can be decoded, and logs the names of the others.

@@ -168,13 +168,21 @@ impl ListWatch {
     /// The next event. Not cancel-safe.
     pub(super) async fn next(&mut self) -> Event<String> {
         loop {
+            match self.try_next().await {
+                Ok(event) => return event,
+                Err(error) => self.failed(&error),
+            }
+            tokio::time::sleep(self.backoff.next_delay()).await;
+        }
+    }
+
+    /// The next event, or the first failure, after which only a new `ListWatch` goes on. Not cancel-safe.
+    pub(super) async fn try_next(&mut self) -> anyhow::Result<Event<String>> {
+        loop {
             if let Some(event) = self.ready.pop_front() {
-                return event;
+                return Ok(event);
             }
-            if let Err(error) = self.step().await {
-                self.failed(&error);
-                tokio::time::sleep(self.backoff.next_delay()).await;
-            }
+            self.step().await?;
         }
     }
 
