@@ -22,6 +22,8 @@ mod jobs;
 mod ledger;
 #[path = "nemesis/long.rs"]
 mod long;
+#[path = "nemesis/recorder.rs"]
+mod recorder;
 #[path = "nemesis/replicas.rs"]
 mod replicas;
 #[path = "nemesis/services.rs"]
@@ -43,6 +45,7 @@ use serde_json::{Value, json};
 
 use self::clients::{Endpoint, Objects, Saw};
 use self::faults::Fault;
+use self::recorder::Recorder;
 
 /// The default seed: every run has the same order of faults unless told otherwise.
 const SEED: u64 = 1;
@@ -300,9 +303,12 @@ async fn round(arena: &Arena, namespace: &str, order: &[Fault]) -> Result<Seen> 
     }
     let (name, circle) = ("the watch at the load balancer".to_owned(), vec![arena.balanced.clone()]);
     watching.push(tokio::spawn(watchers::watch(name, path.clone(), circle, from)));
+    let log = Recorder::start(arena, &path, from, watchers::content);
+    let pods =
+        Recorder::start(arena, &format!("/api/v1/namespaces/{namespace}/pods"), from, |_| String::new());
     let kept = replicas::Kept::start(arena, namespace, end.clone()).await?;
     let job = jobs::Work::start(arena, namespace).await?;
-    let services = services::Claims::start(arena, namespace, &end);
+    let services = services::Claims::start(arena, namespace, from, &end);
 
     let tormented = arena.torment(order, &objects, SESSIONS).await;
     end.store(true, Ordering::Relaxed);
@@ -313,9 +319,12 @@ async fn round(arena: &Arena, namespace: &str, order: &[Fault]) -> Result<Seen> 
         seen.operations.extend(operations);
         seen.lists.extend(lists);
     }
-    kept.check(from).await?;
-    job.check(from).await?;
-    services.check(from).await?;
+    kept.finish().await?;
+    job.finish().await?;
+    let pods = pods.finish().await?;
+    replicas::check(&pods)?;
+    jobs::check(&pods)?;
+    services.check().await?;
     // The cluster is complete again. Creating the last object ends the watches.
     let last = objects.ask(&arena.balanced, watchers::LAST, &Request::Create("last".to_owned())).await;
     let Answer::Done(Some(version), _) = last else { bail!("the last object: {last:?}") };
@@ -323,19 +332,18 @@ async fn round(arena: &Arena, namespace: &str, order: &[Fault]) -> Result<Seen> 
         seen.watches.push(watch.await??);
     }
     let (servers, at) = (arena.servers.clone(), objects.clone());
-    let (lists, log) = arena
+    let lists = arena
         .inside
         .spawn(async move {
             let mut lists = Vec::new();
             for server in &servers {
                 lists.push(at.list(server, Some(version)).await?);
             }
-            let log = watchers::log(&servers[0], &at.path, from).await?;
-            anyhow::Ok((lists, log))
+            anyhow::Ok(lists)
         })
         .await??;
     seen.lists.extend(lists);
-    seen.log = log.into_iter().filter(|event| event.key.starts_with("object-")).collect();
+    seen.log = log.finish().await?.into_iter().filter(|event| event.key.starts_with("object-")).collect();
     Ok(seen)
 }
 

@@ -4,12 +4,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use litek8s_checker::history::{Kind, Version};
+use litek8s_checker::history::{Event, Kind};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::clients::Endpoint;
-use super::{Arena, HEALING, watchers};
+use super::{Arena, HEALING};
 
 /// The number of pods that have to succeed, and how many of them run at the same time.
 const COMPLETIONS: usize = 100;
@@ -22,7 +22,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The Job, and the task that finishes its pods.
 pub(super) struct Work {
     job: String,
-    pods: String,
     at: Endpoint,
     finishing: JoinHandle<()>,
 }
@@ -44,12 +43,12 @@ impl Work {
         made.map_err(|answer| anyhow::anyhow!("no Job: {answer:?}"))?;
         let pods = format!("/api/v1/namespaces/{namespace}/pods");
         let at = arena.balanced.clone();
-        let finishing = tokio::spawn(finish(at.clone(), pods.clone()));
-        Ok(Self { job: format!("{jobs}/work"), pods, at, finishing })
+        let finishing = tokio::spawn(finish(at.clone(), pods));
+        Ok(Self { job: format!("{jobs}/work"), at, finishing })
     }
 
-    /// Checks that the Job completes with exactly as many pods as it wanted.
-    pub(super) async fn check(self, from: Version) -> Result<()> {
+    /// Waits until the Job is complete, and has counted each pod once.
+    pub(super) async fn finish(self) -> Result<()> {
         let begun = Instant::now();
         let status = loop {
             let status =
@@ -61,12 +60,17 @@ impl Work {
             tokio::time::sleep(PAUSE).await;
         };
         ensure!(status["succeeded"] == COMPLETIONS, "{COMPLETIONS} pods were wanted: {status}");
-        let log = watchers::log(&self.at, &format!("{}?{OWN}", self.pods), from).await?;
-        let made = log.iter().filter(|event| event.kind == Kind::Added).count();
-        ensure!(made == COMPLETIONS, "{made} pods were made for {COMPLETIONS} completions");
-        println!("a Job of {COMPLETIONS} pods is complete, {} events of them", log.len());
         Ok(())
     }
+}
+
+/// Checks, by the changes of all pods, that the Job had exactly as many as it wanted.
+pub(super) fn check(pods: &[Event]) -> Result<()> {
+    let made =
+        pods.iter().filter(|event| event.kind == Kind::Added && event.key.starts_with("work-")).count();
+    ensure!(made == COMPLETIONS, "{made} pods were made for {COMPLETIONS} completions");
+    println!("a Job of {COMPLETIONS} pods is complete");
+    Ok(())
 }
 
 /// Marks one pod after another as succeeded.

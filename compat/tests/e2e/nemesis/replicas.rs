@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use litek8s_checker::history::Version;
+use anyhow::{Result, ensure};
+use litek8s_checker::history::Event;
 use litek8s_checker::replicas;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::clients::Endpoint;
-use super::{Arena, HEALING, watchers};
+use super::{Arena, HEALING};
 
 /// The wanted number of pods.
 const WANTED: usize = 4;
@@ -43,8 +43,8 @@ impl Kept {
         Ok(Self { pods, at, deleting })
     }
 
-    /// Checks that there were never too many pods since this version, and that there are enough in the end.
-    pub(super) async fn check(self, from: Version) -> Result<()> {
+    /// Waits until the ReplicaSet has enough pods again.
+    pub(super) async fn finish(self) -> Result<()> {
         let deleted = self.deleting.await?;
         ensure!(deleted > 0, "nobody deleted a pod");
         let begun = Instant::now();
@@ -52,11 +52,16 @@ impl Kept {
             ensure!(begun.elapsed() < HEALING, "the ReplicaSet does not get its pods");
             tokio::time::sleep(PAUSE).await;
         }
-        let log =
-            watchers::log(&self.at, &format!("{}?{OWN}", self.pods), from).await.context("the pods' log")?;
-        println!("{deleted} pods deleted, {} events of pods", log.len());
-        Ok(replicas::check(&log, WANTED)?)
+        println!("{deleted} pods deleted");
+        Ok(())
     }
+}
+
+/// Checks, by the changes of all pods, that the ReplicaSet never had too many.
+pub(super) fn check(pods: &[Event]) -> Result<()> {
+    let own: Vec<Event> = pods.iter().filter(|event| event.key.starts_with("kept-")).cloned().collect();
+    ensure!(!own.is_empty(), "no events of the ReplicaSet's pods");
+    Ok(replicas::check(&own, WANTED)?)
 }
 
 async fn names(at: &Endpoint, pods: &str) -> Vec<String> {

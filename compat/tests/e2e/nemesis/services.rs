@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::Arena;
 use super::clients::Endpoint;
-use super::watchers::log_of;
+use super::recorder::Recorder;
 
 /// The number of Services that each client keeps.
 const KEPT: usize = 3;
@@ -26,23 +26,25 @@ pub(super) struct Claims {
     path: String,
     at: Endpoint,
     making: Vec<JoinHandle<()>>,
+    recorder: Recorder,
 }
 
 impl Claims {
-    pub(super) fn start(arena: &Arena, namespace: &str, end: &Arc<AtomicBool>) -> Self {
+    pub(super) fn start(arena: &Arena, namespace: &str, from: Version, end: &Arc<AtomicBool>) -> Self {
         let path = format!("/api/v1/namespaces/{namespace}/services");
         let make = |at: &Endpoint| arena.inside.spawn(make(at.clone(), path.clone(), end.clone()));
         let making = arena.servers.iter().map(make).collect();
-        Self { path, at: arena.balanced.clone(), making }
+        let recorder = Recorder::start(arena, &path, from, given);
+        Self { path, at: arena.balanced.clone(), making, recorder }
     }
 
-    /// Checks that every address and port belonged to one Service at a time since this version, and that released ones
-    /// are available again.
-    pub(super) async fn check(self, from: Version) -> Result<()> {
+    /// Checks that every address and port belonged to one Service at a time, and that released ones are available
+    /// again.
+    pub(super) async fn check(self) -> Result<()> {
         for client in self.making {
             client.await?;
         }
-        let log = log_of(&self.at, &self.path, from, given).await?;
+        let log = self.recorder.finish().await?;
         claims::check(&log)?;
         // Only the last event of an address counts: it may have been given out again.
         let mut seen = BTreeSet::new();
