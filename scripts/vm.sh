@@ -112,9 +112,11 @@ status=0
 tsc=$(awk '/^bogomips/ { printf "tsc_early_khz=%d", $3 * 500; exit }' /proc/cpuinfo)
 # QEMU translates code anew at each address that it is loaded to. With `norandmaps`, containers start three times as fast.
 # Without `tsc=reliable`, a kernel on two processors asks an emulated device for each reading of the clock.
-timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp "$processors" -m "$memory" -nodefaults -no-reboot \
-    -display none -serial stdio -serial "file:$scratch/said" -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
-    -append "console=ttyS0 quiet tsc=reliable $tsc norandmaps mitigations=off loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
+# With ERMS it clears pages byte by byte, and with `init_on_alloc` it clears more of them.
+timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off,erms=off -smp "$processors" -m "$memory" \
+    -nodefaults -no-reboot -display none -serial stdio -serial "file:$scratch/said" \
+    -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
+    -append "console=ttyS0 quiet tsc=reliable $tsc norandmaps init_on_alloc=0 mitigations=off loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
 [ "$status" != 124 ] || die "the machine did not end within $patience s: $vm/console.log"
 [ "$status" = 0 ] || die "qemu ended with $status: $vm/console.log"
 case $(tr -d '\r' <"$scratch/said") in
