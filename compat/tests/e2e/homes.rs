@@ -77,7 +77,10 @@ impl Mesh {
     /// Continuous traffic between the pods of two nodes, including a TCP connection that is never reopened.
     pub(crate) fn pulse(&self, from: &Member, to: &Member) -> Result<Pulse> {
         let (lab, address) = (&self.cluster.lab, self.address(to)?);
-        let mut pulse = Pulse::start(lab, &pod(from), &pod(to), address)?;
+        // Emulated, the kernel would spend most of the processors on 200 packets a second, and it precedes all programs.
+        let interval =
+            Duration::from_millis(if std::env::var_os("LITEK8S_IN_VM").is_some() { 100 } else { 5 });
+        let mut pulse = Pulse::with_interval(lab, &pod(from), &pod(to), address, interval)?;
         pulse.answers_within(GUARD)?;
         pulse.connect(lab, &pod(from), address)?;
         Ok(pulse)
@@ -342,6 +345,12 @@ mod long {
         mesh.cluster.kubectl.ok(&["label", "node", "node-3", "litek8s.dev/relay=true"])?;
         mesh.goes(&one, &two, "direct")?;
         let (pair, bystander) = (mesh.pulse(&one, &two)?, mesh.pulse(&one, &three)?);
+        // A path without large packets is probed with the full size only every two minutes.
+        let ping = |from, to| {
+            let address = mesh.address(to)?.to_string();
+            mesh.cluster.start(&pod(from), &["ping", "-nq", "-i0.5", "-w900", "-s1372", &address])
+        };
+        let large_packets = [ping(&one, &two)?, ping(&two, &one)?];
         for cut in [&["--one-way"][..], &["--only", "payload"], &["--only", "large"]] {
             mesh.dev(&[&["cut", "node-1", "node-2"][..], cut].concat())?;
             mesh.goes(&one, &two, "via node-3").with_context(|| format!("{cut:?}"))?;
@@ -349,6 +358,7 @@ mod long {
             mesh.dev(&["heal", "node-1", "node-2"])?;
             mesh.goes(&one, &two, "direct").with_context(|| format!("healed after {cut:?}"))?;
         }
+        drop(large_packets);
         pair.lives()?;
         bystander.lives()?;
 

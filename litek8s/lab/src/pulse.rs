@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::{Lab, Member, within};
 
-/// The interval between two datagrams, and between two writes on the connection.
+/// The default interval between two datagrams, and between two writes on the connection.
 const SPACING: Duration = Duration::from_millis(5);
 /// How long a thread blocks before it checks whether to stop.
 const LOOK: Duration = Duration::from_millis(50);
@@ -33,6 +33,7 @@ struct Seen {
 /// Traffic from one member to an address of another. It ends when this is dropped.
 #[derive(Debug)]
 pub struct Pulse {
+    interval: Duration,
     stop: Arc<AtomicBool>,
     seen: Arc<Mutex<Seen>>,
     threads: Vec<JoinHandle<()>>,
@@ -44,7 +45,21 @@ impl Pulse {
     /// # Errors
     /// When a member does not exist, or the port is taken.
     pub fn start(lab: &Lab, from: &Member, to: &Member, address: IpAddr) -> Result<Self> {
-        let mut pulse = Self { stop: Arc::default(), seen: Arc::default(), threads: Vec::new() };
+        Self::with_interval(lab, from, to, address, SPACING)
+    }
+
+    /// Like [`start`](Self::start), with this interval between two datagrams, and between two writes on the connection.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn with_interval(
+        lab: &Lab,
+        from: &Member,
+        to: &Member,
+        address: IpAddr,
+        interval: Duration,
+    ) -> Result<Self> {
+        let mut pulse = Self { interval, stop: Arc::default(), seen: Arc::default(), threads: Vec::new() };
         let at = SocketAddr::new(address, PORT);
         let (asked, listener) = lab.namespace(to)?.run(|| (UdpSocket::bind(at), TcpListener::bind(at)))?;
         let (asked, listener) = (asked.with_context(|| format!("{at} in {to}"))?, listener?);
@@ -66,7 +81,7 @@ impl Pulse {
             let now = u64::try_from(begun.elapsed().as_micros()).unwrap_or_default();
             // A datagram that cannot be sent counts as unanswered.
             let _ = asking.send_to(&now.to_be_bytes(), at);
-            std::thread::sleep(SPACING);
+            std::thread::sleep(interval);
         });
         pulse.spawn(move |seen| {
             let mut answer = [0; 8];
@@ -98,6 +113,7 @@ impl Pulse {
         let namespace = lab.namespace(from)?;
         let mut stream = namespace.run(|| TcpStream::connect_timeout(&at, crate::PATIENCE))??;
         stream.set_read_timeout(Some(LOOK))?;
+        let interval = self.interval;
         self.spawn(move |seen| {
             let asked = stream.write_all(b"tick").and_then(|()| read_some(&mut stream));
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -107,7 +123,7 @@ impl Pulse {
                 Err(_) => {}
             }
             drop(seen);
-            std::thread::sleep(SPACING);
+            std::thread::sleep(interval);
         });
         self.lives()
     }
