@@ -12,7 +12,7 @@ export PATH="$PATH:/usr/sbin:/sbin"
 patience=900 # seconds from power on to the end
 # What the tests use; modules they need come along, and others are not loaded behind their backs.
 modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntrack_netlink
-    nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref overlay)
+    nft_ct nft_chain_nat nft_nat nft_masq nft_reject_inet nft_fib_inet nft_objref nft_meta_bridge overlay)
 programs=(sh mount modprobe ip ping nft sysctl wg busybox crun runc)
 # The initial file system may take half of the memory, and holds test programs with debug information.
 target=vm memory=2048
@@ -29,6 +29,8 @@ elif [ "${1:-}" = --clusters ]; then
     shift
     [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
         failures::peers::a_peer failures::vpn::selected sites::the_homes
+    # Otherwise the cause of a failure shows only after the last test.
+    set -- --nocapture "$@"
     target=e2e memory=4096 processors=2 patience=3600
     programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
     # For servers behind NAT, laptops and VPN providers.
