@@ -46,6 +46,16 @@ impl Dialect {
         }
     }
 
+    /// The family as `nft` writes it.
+    pub(super) fn family_name(self) -> &'static str {
+        match self {
+            Self::Plain | Self::Logging(_) => "inet",
+            Self::Ports => "bridge",
+            Self::Forwarding => "netdev",
+            Self::Arp => "arp",
+        }
+    }
+
     /// The interface that the chain with this name is attached to, in a family that has such chains.
     pub(super) fn device(self, chain: &str) -> Option<&str> {
         chain.strip_prefix(INGRESS_CHAIN_PREFIX).filter(|_| self.family() == NETDEV)

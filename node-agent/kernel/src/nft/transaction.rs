@@ -25,7 +25,7 @@ pub(super) fn commit(
     // When the kernel rejects the transaction as a whole, its answer carries this message's sequence number.
     batch.writer.message(BATCH_BEGIN, NLM_F_REQUEST, 0, (0, SUBSYSTEM), |_| {});
     for change in changes {
-        check(table, change)?;
+        check(dialect, table, change)?;
         batch.change(change);
     }
     // Fixed rules come last, when the sets and chains exist that they refer to.
@@ -61,16 +61,19 @@ pub(super) fn commit(
         }
     }
     match refused {
-        Some(answer) => {
-            Err(KernelError::Refused { what: at_fault(table, &answer, &batch.sent), source: answer.error() })
-        }
+        Some(answer) => Err(refusal(dialect, &at_fault(table, &answer, &batch.sent), answer.error())),
         None if acknowledged => Ok(()),
         None => Err(KernelError::Malformed("nftables")),
     }
 }
 
+/// The model has no families, and calls every table `inet`. The error names the one that `nft list` finds.
+fn refusal(dialect: Dialect, what: &str, source: io::Error) -> KernelError {
+    KernelError::Refused { what: what.replacen("inet", dialect.family_name(), 1), source }
+}
+
 /// Refuses an element of the wrong type. The kernel knows only sizes, and would take a range for its first value.
-fn check(table: &str, change: &Change) -> Result<(), KernelError> {
+fn check(dialect: Dialect, table: &str, change: &Change) -> Result<(), KernelError> {
     let (Change::AddElements(_, kind, elements) | Change::DeleteElements(_, kind, elements)) = change else {
         return Ok(());
     };
@@ -79,7 +82,7 @@ fn check(table: &str, change: &Change) -> Result<(), KernelError> {
         elements.iter().find(|(key, value)| !kind.admits_key(key) || adding && !kind.admits_value(value));
     misfit.map_or(Ok(()), |(key, value)| {
         let source = io::Error::new(io::ErrorKind::InvalidInput, format!("the set is declared as `{kind}`"));
-        Err(KernelError::Refused { what: for_one(table, change, key, value), source })
+        Err(refusal(dialect, &for_one(table, change, key, value), source))
     })
 }
 
@@ -109,4 +112,27 @@ fn for_one(table: &str, change: &Change, key: &Key, value: &Value) -> String {
         change.clone()
     };
     reduced.display(table).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Netns, TableWriter};
+
+    #[test]
+    fn a_refusal_names_the_family_of_its_table() {
+        let namespace = Netns::unnamed().unwrap();
+        let families = [
+            (Dialect::Plain, "inet"),
+            (Dialect::Ports, "bridge"),
+            (Dialect::Forwarding, "netdev"),
+            (Dialect::Arp, "arp"),
+        ];
+        for (dialect, family) in families {
+            let mut writer = TableWriter::open_as(&namespace, "cabinet", dialect).unwrap();
+            let error = writer.apply(&[Change::DeleteChain("absent".into())]).unwrap_err();
+            let KernelError::Refused { what, .. } = &error else { panic!("{error}") };
+            assert_eq!(*what, format!("delete chain {family} cabinet absent"));
+        }
+    }
 }
