@@ -8,7 +8,7 @@ cache=${LITEK8S_CACHE_DIR-${XDG_CACHE_HOME:-$HOME/.cache}/litek8s}
 [ -n "$cache" ] || exit 0
 target=$(scripts/target-dir.sh)
 # Cargo decides what is fresh. The key only keeps outdated builds from piling up.
-key=$({ rustc --version && grep '^checksum' Cargo.lock; } | sha256sum | cut -c -16)
+key=$({ rustc --version && grep '^checksum' Cargo.lock && cat .cargo/config.toml; } | sha256sum | cut -c -16)
 entry=$cache/dependencies-$key
 
 case ${1:-} in
