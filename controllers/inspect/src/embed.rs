@@ -15,9 +15,9 @@ use super::{explain, policy};
 /// # Errors
 /// When there is no usable kubeconfig.
 pub fn client(kubeconfig: Option<PathBuf>) -> BoxFuture<'static, anyhow::Result<Client>> {
-    Box::pin(
-        async move { litek8s_client::transport::client(litek8s_cli::config(kubeconfig.as_deref()).await?) },
-    )
+    Box::pin(async move {
+        litek8s_client::transport::command_client(litek8s_cli::config(kubeconfig.as_deref()).await?)
+    })
 }
 
 /// What `litek8s vip explain -o json` prints for all Services.

@@ -23,7 +23,7 @@ use tower::retry::RetryLayer;
 use tower::util::BoxService;
 use tower::{BoxError, ServiceBuilder};
 
-use dial::{Dialer, Purpose};
+use dial::{Dialer, HANDSHAKE_TIMEOUT, LONG_HANDSHAKE_TIMEOUT, Purpose};
 use pool::Pools;
 
 /// The longest silence within a response, unless the configuration has its own.
@@ -37,13 +37,22 @@ pub fn client(config: Config) -> anyhow::Result<kube::Client> {
     observed_client(config, |_| {})
 }
 
-/// Like [`client`], for a caller that has no other server to turn to. Each request has an HTTP/1.1 connection to itself,
-/// which outlasts a silence of 15 s.
+/// Like [`client`], for a command, which has no other server to turn to. It waits 15 s for a busy one's TLS.
+///
+/// # Errors
+/// As for [`client`].
+pub fn command_client(config: Config) -> anyhow::Result<kube::Client> {
+    let service = service(&config, Purpose::Requests, LONG_HANDSHAKE_TIMEOUT)?;
+    Ok(kube::Client::new(service, config.default_namespace))
+}
+
+/// Like [`command_client`], but each request has an HTTP/1.1 connection to itself, which outlasts a silence of 15 s.
 ///
 /// # Errors
 /// As for [`client`].
 pub fn http1_client(config: Config) -> anyhow::Result<kube::Client> {
-    Ok(kube::Client::new(service(&config, Purpose::Exclusive)?, config.default_namespace))
+    let service = service(&config, Purpose::Exclusive, LONG_HANDSHAKE_TIMEOUT)?;
+    Ok(kube::Client::new(service, config.default_namespace))
 }
 
 /// Like [`client`]; `observe` sees every request before it is sent.
@@ -54,7 +63,8 @@ pub fn observed_client(
     config: Config,
     observe: impl Fn(&Request<Body>) + Send + 'static,
 ) -> anyhow::Result<kube::Client> {
-    let service = tower::ServiceExt::map_request(service(&config, Purpose::Requests)?, move |request| {
+    let service = service(&config, Purpose::Requests, HANDSHAKE_TIMEOUT)?;
+    let service = tower::ServiceExt::map_request(service, move |request| {
         observe(&request);
         request
     });
@@ -64,8 +74,10 @@ pub fn observed_client(
 fn service(
     config: &Config,
     purpose: Purpose,
+    handshake_timeout: Duration,
 ) -> anyhow::Result<BoxService<Request<Body>, Response<pool::Body>, BoxError>> {
-    let pools = Pools::new(Dialer::new(config)?, purpose, config.read_timeout.unwrap_or(READ_TIMEOUT));
+    let dialer = Dialer::new(config, handshake_timeout)?;
+    let pools = Pools::new(dialer, purpose, config.read_timeout.unwrap_or(READ_TIMEOUT));
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.default_retry.then(|| RetryLayer::new(RetryPolicy::server_retry())))

@@ -148,13 +148,16 @@ async fn only_a_client_without_another_server_waits_for_a_busy_one() {
     let server = Server::start(Vec::new()).await;
     let busy = server.handshakes.write().await;
     let get = async |client: kube::Client| client.request_text(http::Request::new(Vec::new())).await;
-    let waiting = tokio::spawn(get(transport::http1_client(server.config()).unwrap()));
-    eventually("its connection", || server.connections() == 1).await;
+    let waiting = [transport::http1_client, transport::command_client]
+        .map(|client| tokio::spawn(get(client(server.config()).unwrap())));
+    eventually("their connections", || server.connections() == 2).await;
 
     let error = get(transport::client(server.config()).unwrap()).await.unwrap_err().to_string();
     assert!(error.contains("no answer within 5s"), "{error}");
     drop(busy);
-    waiting.await.unwrap().unwrap();
+    for request in waiting {
+        request.await.unwrap().unwrap();
+    }
 }
 
 #[tokio::test]

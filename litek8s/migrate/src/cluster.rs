@@ -49,7 +49,7 @@ pub(crate) async fn objects(kubeconfig: Option<&Path>, report: &mut Report) -> a
     // An aggregated API that is down would be retried for minutes.
     (config.default_retry, config.read_timeout) = (false, Some(REQUEST_TIMEOUT));
     let source = format!("the cluster at {}", config.cluster_url);
-    let client = transport::client(config)?;
+    let client = transport::command_client(config)?;
     let groups = client.list_api_groups().await.with_context(|| format!("failed to read {source}"))?.groups;
     report.sources.push(source);
     let mut versions = vec![(String::new(), "v1".to_owned())];

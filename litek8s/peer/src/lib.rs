@@ -49,7 +49,7 @@ impl Command {
             let config = litek8s_cli::config(self.kubeconfig.as_deref()).await?;
             let server =
                 config.cluster_url.host().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
-            let client = transport::client(config)?;
+            let client = transport::command_client(config)?;
             let finished = match self.action {
                 Action::Add(add) => Some(add.run(&client, server, &shutdown).await),
                 Action::List(output) => shutdown.run_until_cancelled(list(&client, output.format)).await,

@@ -75,5 +75,5 @@ async fn connect(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Client> {
     let mut config = litek8s_cli::config(kubeconfig).await?;
     // It would repeat for minutes what a stopped agent or a disruption budget refuses.
     config.default_retry = false;
-    transport::client(config)
+    transport::command_client(config)
 }

@@ -29,7 +29,7 @@ pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
     ensure!(litek8s_cli::is_name(&namespace), "{namespace:?} is not the name of a namespace");
     let url = &config.cluster_url;
     let server = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
-    let client = transport::client(config)?;
+    let client = transport::command_client(config)?;
     let version = match request::version(&client).await {
         Ok(version) => version,
         Err(failure) if failure.code == Some(403) => String::new(),

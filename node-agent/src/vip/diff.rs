@@ -96,7 +96,7 @@ async fn connect(options: &DiffOptions) -> anyhow::Result<(Client, BTreeSet<IpAd
     let config = litek8s_cli::config(options.kubeconfig.as_deref()).await?;
     let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let found = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
-    Ok((transport::client(config)?, found.map(|server| server.ip()).collect()))
+    Ok((transport::command_client(config)?, found.map(|server| server.ip()).collect()))
 }
 
 async fn compare(options: DiffOptions) -> anyhow::Result<Report> {

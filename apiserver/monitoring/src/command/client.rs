@@ -28,7 +28,7 @@ impl Client {
         config.default_retry = false;
         config.read_timeout = Some(TIMEOUT);
         let server = config.cluster_url.to_string();
-        Ok(Self { client: transport::client(config)?, server })
+        Ok(Self { client: transport::command_client(config)?, server })
     }
 
     /// A successful answer.

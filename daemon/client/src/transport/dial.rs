@@ -26,10 +26,12 @@ use tower::ServiceExt;
 
 use super::proxy;
 
-/// The time limit for TCP's handshake, and again for that of TLS, unless the configuration has a shorter one.
+/// The time limit for TCP's handshake, unless the configuration has a shorter one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit for TLS on an exclusive connection. Its caller has no other server, so it waits for a busy one.
-const EXCLUSIVE_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same for the handshake of TLS.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a caller that has no other server, and so waits for a busy one.
+pub(super) const LONG_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The idle time before the first keepalive probe, and the interval of further ones.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// The idle time of an upgraded connection, which is given up much later. It limits how long a reset goes unnoticed.
@@ -68,6 +70,7 @@ pub(super) struct Dialer {
     tls: Option<(rustls::ClientConfig, ServerName<'static>)>,
     /// A pod's CA, which is read for each connection because it may be rotated.
     ca_file: Option<PathBuf>,
+    handshake_timeout: Duration,
     /// The configuration's limit for each handshake.
     max_timeout: Duration,
 }
@@ -94,7 +97,7 @@ fn read_verifier(path: &Path) -> anyhow::Result<ServerVerifier> {
 }
 
 impl Dialer {
-    pub(super) fn new(config: &Config) -> anyhow::Result<Self> {
+    pub(super) fn new(config: &Config, handshake_timeout: Duration) -> anyhow::Result<Self> {
         // Fails if a provider is installed already, which is the same one.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let server = config.cluster_url.clone();
@@ -111,6 +114,7 @@ impl Dialer {
             proxy: config.proxy_url.as_ref().map(|url| proxy::parse(url, &server)).transpose()?,
             tls,
             ca_file: config.root_cert_file.clone().filter(|_| !config.accept_invalid_certs),
+            handshake_timeout,
             max_timeout: config.connect_timeout.unwrap_or(Duration::MAX),
             server,
         })
@@ -132,11 +136,7 @@ impl Dialer {
         if purpose == Purpose::Requests {
             SockRef::from(&tcp).set_tcp_user_timeout(Some(path.timeout(USER_TIMEOUT, MAX_USER_TIMEOUT)))?;
         }
-        let timeout = match purpose {
-            Purpose::Exclusive => EXCLUSIVE_HANDSHAKE_TIMEOUT,
-            Purpose::Requests | Purpose::Upgrade => CONNECT_TIMEOUT,
-        };
-        self.limited(timeout, self.handshake(tcp, purpose)).await
+        self.limited(self.handshake_timeout, self.handshake(tcp, purpose)).await
     }
 
     async fn limited<T>(
