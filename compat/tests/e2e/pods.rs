@@ -1,6 +1,7 @@
 //! Pods on a node: started by command line, and connected by the CNI plugin as container runtimes call it.
 
 use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -83,6 +84,36 @@ async fn pods_run_by_command_line_talk_at_their_addresses() -> Result<()> {
     let pods = cluster.kubectl.ok(&["get", "pods", "-o", "name"])?;
     ensure!(pods.is_empty(), "{pods}");
     ensure!(left(&cluster)?.is_empty(), "{}", left(&cluster)?);
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn running_pods_stay_guarded_when_the_pod_network_fails_to_start() -> Result<()> {
+    let cluster = Cluster::up("podguard", 1).await?;
+    let web = RunningPod::start(&cluster.lab, &NODE, "web")?;
+    let has_address = |family: &str| {
+        let table = cluster.run(&NODE, &["nft", "list", "table", family, "litek8s-policy"])?;
+        ensure!(table.contains(&web.address.to_string()), "{table}");
+        Ok(())
+    };
+    has_address("bridge")?;
+
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    let socket = cluster.lab.state_dir(&NODE).join("cni.sock");
+    std::fs::remove_file(&socket)?;
+    std::fs::create_dir(&socket)?;
+    cluster.lab.revive().await?;
+    let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "metadata": {"name": "deny"}, "spec": {"podSelector": {}}});
+    cluster.kubectl.apply(&policy.to_string())?;
+    eventually("the new policy in the kernel", || has_address("inet"))?;
+    has_address("bridge").context("the pod can forge its source address")?;
+
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    std::fs::remove_dir(&socket)?;
+    cluster.lab.revive().await?;
+    eventually("the pod network", || Ok(UnixStream::connect(&socket)?))?;
+    web.stop()?;
     cluster.passed()
 }
 

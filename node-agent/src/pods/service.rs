@@ -99,7 +99,10 @@ pub(crate) async fn serve(
             let error = format!("{error:#}");
             tracing::error!(error, "failed to set up the pod network; no pod can be connected");
             kubelet.open(Err(error));
-            policy.set_attachments(Vec::new());
+            // The pods of an earlier agent run on. While they are unknown, the kernel keeps its rules.
+            if let Some(attachments) = policy::saved_attachments(&file) {
+                policy.set_attachments(attachments);
+            }
         }
     }
 }
@@ -142,7 +145,7 @@ impl Pods {
 
     /// Reports the connected pods to the other components.
     fn publish(&self) {
-        self.tell_policy();
+        self.policy.set_attachments(policy::attachments(&self.stored.book));
         let pods = self.stored.book.pods().iter().filter(|pod| !pod.is_outside(&self.stored.networks));
         let addresses = pods.flat_map(|pod| {
             pod.given.iter().map(|given| (given.address.addr(), pod.owner().unwrap_or_default().to_owned()))

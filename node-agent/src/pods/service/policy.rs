@@ -5,23 +5,31 @@ use std::net::IpAddr;
 use tokio::sync::Mutex;
 
 use super::Pods;
+use super::stored::StateFile;
+use crate::boot;
+use crate::pods::book::Book;
 use crate::pods::cables::{host_end, mac};
 use crate::pods::protocol::{Answer, Attachment, Failure};
 
-impl Pods {
-    pub(super) fn tell_policy(&self) {
-        let attachments = self.stored.book.pods().iter().filter_map(|pod| {
-            Some(litek8s_policy::Attachment {
-                // The agent's own kubelet never had pods with their neighbours on-link.
-                is_routed: pod.routed || pod.key.kubelet_uid().is_some(),
-                uid: pod.owner().map(str::to_owned),
-                link: host_end(pod),
-                mac: mac(pod.given.first()?.address.addr()),
-                addresses: pod.given.iter().map(|given| given.address.addr()).collect(),
-            })
-        });
-        self.policy.set_attachments(attachments.collect());
-    }
+/// The connected pods of a book.
+pub(super) fn attachments(book: &Book) -> Vec<litek8s_policy::Attachment> {
+    let attachments = book.pods().iter().filter_map(|pod| {
+        Some(litek8s_policy::Attachment {
+            // The agent's own kubelet never had pods with their neighbours on-link.
+            is_routed: pod.routed || pod.key.kubelet_uid().is_some(),
+            uid: pod.owner().map(str::to_owned),
+            link: host_end(pod),
+            mac: mac(pod.given.first()?.address.addr()),
+            addresses: pod.given.iter().map(|given| given.address.addr()).collect(),
+        })
+    });
+    attachments.collect()
+}
+
+/// The pods that an earlier agent has left connected; `None` if they are unknown.
+pub(super) fn saved_attachments(file: &StateFile) -> Option<Vec<litek8s_policy::Attachment>> {
+    let saved = file.load().ok()??;
+    Some(if boot::is_same(&saved.boot, &boot::id()) { attachments(&saved.book) } else { Vec::new() })
 }
 
 /// Connects a plugin's pod and waits for its admission. Other requests are handled meanwhile.
