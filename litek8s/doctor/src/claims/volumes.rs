@@ -1,7 +1,7 @@
 //! Why the PersistentVolumes that exist do not fit a claim for which none is provisioned, and which one has the data of a
 //! deleted claim. Pure.
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod};
 use kube::ResourceExt;
 use litek8s_inspect::objects::title;
 use litek8s_podspec::local_path::inventory::Generation;
@@ -10,6 +10,9 @@ use litek8s_podspec::{claim_name, matches_labels, quantity};
 use crate::{Area, Finding, Severity, Snapshot};
 
 const MAX_VOLUMES: usize = 3;
+/// No object says which of a claim's former volumes is the wanted one. The newest is often empty.
+const CHOICE: &str = "choose the VOLUME that has your data";
+const PLACEHOLDER: &str = "VOLUME";
 
 /// The closest to a fit first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +52,16 @@ pub(super) fn problem(cluster: &Snapshot, claim: &PersistentVolumeClaim) -> Opti
     let found = |reason: &str, message: String| {
         Finding::new(Severity::Warning, Area::Runtime, title(claim), reason, message)
     };
+    let released = mismatches.iter().filter(|(mismatch, _)| *mismatch == Mismatch::Released);
+    let released = Vec::from_iter(released.map(|(_, name)| name.clone()));
+    if released.len() > 1 {
+        let message = format!(
+            "the PersistentVolumes {} are Released, and each has the data of an earlier claim of this name",
+            released.join(", ")
+        );
+        let fix = format!("{CHOICE}: {} gives it to this claim", reserve_command(PLACEHOLDER));
+        return Some(found("VolumeReleased", message).with_cure(fix));
+    }
     if let (Mismatch::Released, name) = mismatches.first()? {
         let message = format!(
             "the PersistentVolume {name} is Released, and has the data of an earlier claim of this name"
@@ -89,17 +102,34 @@ pub(crate) fn of_deleted_claim(cluster: &Snapshot, pod: &Pod) -> Option<(String,
             && spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain"))
         .then_some((volume, spec, claim))
     });
-    let (volume, spec, claim) = retained.max_by_key(|(volume, ..)| volume.creation_timestamp())?;
-    let name = volume.name_any();
-    let fix = match spec.local.as_ref().and_then(|local| Generation::of(volume.annotations(), &local.path)) {
+    let mut retained = Vec::from_iter(retained);
+    let &(volume, spec, claim) = retained.first()?;
+    retained.retain(|(.., other)| *other == claim);
+    let names = Vec::from_iter(retained.iter().map(|(volume, ..)| volume.name_any()));
+    if let [name] = names.as_slice() {
+        let cause =
+            format!(" The PersistentVolume {name} is Released, and has the data of its claim {claim}.");
+        return Some((cause, restore_steps(name, volume, spec)));
+    }
+    let cause = format!(
+        " The PersistentVolumes {} are Released, and each has data of its claim {claim}.",
+        names.join(", ")
+    );
+    let steps = restore_steps(PLACEHOLDER, volume, spec);
+    let fits_all = retained.iter().all(|(volume, spec, _)| restore_steps(PLACEHOLDER, volume, spec) == steps);
+    Some((cause, if fits_all { format!("{CHOICE}: {steps}") } else { String::new() }))
+}
+
+/// How a deleted claim gets this volume back.
+fn restore_steps(name: &str, volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> String {
+    match spec.local.as_ref().and_then(|local| Generation::of(volume.annotations(), &local.path)) {
         Some(_) => format!("`litek8s volume restore {name}`, and only then create the claim again"),
         None => format!(
             "{}, and then create the claim again with volumeName: {name} and storageClassName: {:?}",
-            reserve_command(&name),
+            reserve_command(name),
             spec.storage_class_name.as_deref().unwrap_or_default()
         ),
-    };
-    Some((format!(" The PersistentVolume {name} is Released, and has the data of its claim {claim}."), fix))
+    }
 }
 
 fn mismatch(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Mismatch> {
@@ -159,6 +189,25 @@ mod tests {
             let fix = of_deleted_claim(&cluster, &pod).map(|(_, fix)| fix);
             assert_eq!(fix.is_some(), expected.is_some(), "{fix:?}");
             assert!(fix.unwrap_or_default().contains(expected.unwrap_or_default()));
+        }
+    }
+
+    #[test]
+    fn of_several_former_volumes_none_is_chosen() {
+        let volume = |name: &str| {
+            json!({"metadata": {"name": name}, "status": {"phase": "Released"},
+                "spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": {"namespace": "n", "name": "data"}}})
+        };
+        let mut cluster = cluster(&[]);
+        cluster.volumes = all(json!([volume("v1"), volume("v2")]));
+        let pod = json!({"metadata": {"namespace": "n"},
+            "spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
+        let claim = json!({"metadata": {"namespace": "n", "name": "data"}, "spec": {}});
+        let of_pod = of_deleted_claim(&cluster, &from_value(pod).unwrap()).unwrap();
+        let of_claim = problem(&cluster, &from_value(claim).unwrap()).unwrap();
+        for (cause, fix) in [of_pod, (of_claim.message, of_claim.cure)] {
+            assert!(cause.contains("v1, v2"), "{cause}");
+            assert!(fix.starts_with(CHOICE) && fix.contains("patch pv VOLUME"), "{fix}");
         }
     }
 
