@@ -19,6 +19,7 @@ mod patch;
 mod pod_subresources;
 mod ratchet;
 mod scale;
+mod status_metadata;
 mod stored_errors;
 mod update;
 mod watch;

@@ -67,7 +67,11 @@ impl Writer<'_> {
     fn visible(&self, mut set: FieldSet) -> FieldSet {
         match self.subresource {
             "" if self.has_status => _ = set.split_off("status"),
-            "status" => return set.split_off("status"),
+            "status" => {
+                let mut kept = set.split_off("status");
+                kept.add(&set.split_off("metadata"));
+                return kept;
+            }
             _ => {}
         }
         set

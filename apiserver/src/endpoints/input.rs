@@ -12,7 +12,7 @@ use litek8s_machinery::resource::type_of;
 use litek8s_machinery::schema::Schema;
 use litek8s_machinery::status::Status;
 use litek8s_machinery::{decode, validate};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::options::FieldValidation;
 use super::{Call, MAX_BODY};
@@ -151,6 +151,7 @@ pub(crate) fn object(call: &Call<'_>, body: &Bytes, validation: FieldValidation)
             version = expected.version,
         ))
     })?;
+    keep_reset_of_managers(call, &mut value);
     expected.settle(&mut value, &unknown)?;
     Ok(value)
 }
@@ -182,7 +183,22 @@ pub(crate) fn patched(
     let unknown = decode::unknown_fields(expected.schema, value);
     problems.extend(strict_texts(&unknown, &[]));
     report(call, problems, validation, |texts| invalid(value, format!("strict decoding error: {texts}")))?;
+    keep_reset_of_managers(call, value);
     expected.settle(value, &unknown)
+}
+
+/// In a change of a built-in object, `managedFields: []` resets the owners as `[{}]` does. Decoding drops an empty list.
+fn keep_reset_of_managers(call: &Call<'_>, value: &mut Value) {
+    let info = &call.ctx.info;
+    if !call.served.resource.custom
+        && info.verb != "create"
+        && info.subresource.is_empty()
+        && let Some(Value::Array(entries)) =
+            value.get_mut("metadata").and_then(|it| it.get_mut("managedFields"))
+        && entries.is_empty()
+    {
+        entries.push(Value::Object(Map::new()));
+    }
 }
 
 /// Sets a missing `apiVersion` and `kind`; 400 if they are not those of the path.

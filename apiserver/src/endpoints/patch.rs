@@ -7,12 +7,12 @@ use litek8s_machinery::status::Status;
 use litek8s_machinery::{apply, patch as machinery};
 use serde_json::Value;
 
-use super::Call;
 use super::create::match_namespace;
 use super::input::{self, Coding, Raw};
 use super::options::{FieldValidation, WriteOptions};
 use super::update::{Proposal, change, match_name};
 use super::write::Writing;
+use super::{Call, status_metadata};
 use crate::decoding::refine_applied;
 use crate::response::{Failure, Response};
 
@@ -89,6 +89,9 @@ async fn apply_patch(call: &Call<'_>, writing: &Writing<'_>, patch: Patch) -> Re
     match_name(call, &value)?;
     let namespace = call.namespace();
     match_namespace(&mut value, namespace)?;
+    if writing.subresource() == "status" {
+        status_metadata::remove(resource, &mut value);
+    }
     let schema = resource.schema.get();
     let proposal = |current: Option<&Value>| {
         let force = writing.options.force == Some(true);

@@ -16,7 +16,7 @@ use super::create::{create_object, match_namespace, unversioned};
 use super::generation::{desired_differs, is_no_op, same_managers};
 use super::options::WriteOptions;
 use super::write::{Writing, Written, rejected};
-use super::{Call, input, metadata};
+use super::{Call, input, metadata, status_metadata};
 use crate::admission::{self, Operation};
 use crate::api::strategy::Change;
 use crate::authorization::Attributes;
@@ -284,18 +284,14 @@ fn separate_subresources(writing: &Writing<'_>, new: &mut Value, old: &Value) {
     match writing.subresource() {
         "" if resource.has_status => restore(new, old, "status"),
         "status" => {
-            // For custom resources, `status` changes no metadata but `managedFields`.
-            let managers = resource.custom.then(|| metadata::field(new, "managedFields").cloned());
-            let is_kept = |name: &str| name != "status" && (resource.custom || name != "metadata");
+            let is_kept = |name: &str| name != "status" && name != "metadata";
             if let Some(fields) = new.as_object_mut() {
                 fields.retain(|name, _| !is_kept(name) || old.get(name).is_some());
             }
             for (name, _) in old.as_object().into_iter().flatten().filter(|(name, _)| is_kept(name)) {
                 restore(new, old, name);
             }
-            if let Some(managers) = managers {
-                metadata::set(new, "managedFields", managers);
-            }
+            status_metadata::reset(resource, new, old);
         }
         "finalize" => {
             let finalizers = new.get("spec").and_then(|s| s.get("finalizers")).cloned();

@@ -69,8 +69,6 @@ impl Strategy for Pod {
             "status" => {
                 // Clients that are older than these fields drop them.
                 keep_if_absent(object, old, "status", &["observedGeneration", "qosClass"]);
-                // A node that writes the status must not change the owners of its pods as well.
-                metadata::set(object, "ownerReferences", metadata::field(old, "ownerReferences").cloned());
             }
             _ => {}
         }

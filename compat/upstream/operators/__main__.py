@@ -15,7 +15,7 @@ from harness.client import Client, Json
 from harness.servers import Servers
 from mutations import dotted
 
-from operators import runtime
+from operators import metadata, runtime
 from operators.lifecycle import DEFINITION, Lifecycle, blanks
 from operators.session import NAMESPACE, Session, unequal
 
@@ -32,6 +32,7 @@ def outcomes(kubeconfig: Path, manifests: list[Json]) -> dict[str, Json]:
         Lifecycle(session, manifest).run([blank for case, blank in cases.items() if case not in tried])
         tried.update(cases)
     runtime.run(session)
+    metadata.run(session)
     return session.outcomes
 
 

@@ -90,7 +90,7 @@ fn is_time(text: &str, micro: bool) -> bool {
         let fraction = ["Z", "+00:00", "-00:00"].iter().find_map(|zone| rest.strip_suffix(zone));
         fraction.is_some_and(|fraction| !micro || fraction.len() == ".000000".len())
     };
-    shape.strip_prefix("0000-00-00T00:00:00").is_some_and(zoned) && text.parse::<jiff::Timestamp>().is_ok()
+    shape.strip_prefix("0000-00-00T00:00:00").is_some_and(zoned) && super::format::is_date_time(text)
 }
 
 fn scalar(schema: &Schema, text: &str) -> Option<String> {

@@ -22,9 +22,17 @@ pub(super) fn matches(format: &str, text: &str) -> bool {
     }
 }
 
-fn is_date_time(text: &str) -> bool {
-    let shaped = text.len() >= 20 && matches!(text.as_bytes().get(10), Some(b'T' | b't'));
-    shaped && text.parse::<jiff::Timestamp>().is_ok()
+/// RFC 3339 without leap seconds. jiff reads more forms, and one such value fails a Go client's whole list.
+pub(super) fn is_date_time(text: &str) -> bool {
+    let shape: String =
+        text.chars().map(|c| if c.is_ascii_digit() { '0' } else { c.to_ascii_uppercase() }).collect();
+    let Some(rest) = shape.strip_prefix("0000-00-00T00:00:00") else { return false };
+    let fraction = rest.strip_prefix(['.', ',']).and_then(|digits| digits.strip_prefix('0'));
+    let zone = fraction.map_or(rest, |digits| digits.trim_start_matches('0'));
+    let (civil, _) = text.split_at(text.len() - rest.len());
+    matches!(zone, "Z" | "+00:00" | "-00:00")
+        && !civil.ends_with(":60")
+        && text.parse::<jiff::Timestamp>().is_ok()
 }
 
 /// An IP address as Go read it before 1.17, where the numbers of an IPv4 address may have leading zeros.
