@@ -81,13 +81,30 @@ pub(crate) fn settle_fields(schema: &Schema, custom: bool, value: &mut Value) ->
 
 /// [`settle_fields`] for a value that has no unknown fields.
 pub(crate) fn settle_known_fields(schema: &Schema, custom: bool, value: &mut Value) -> Result<(), Failure> {
+    normalize(schema, custom, value);
+    fill_defaults(schema, value)
+}
+
+/// [`settle_known_fields`] for an object whose `spec` is settled already and was taken out. Puts that back.
+pub(crate) fn settle_beside_spec(
+    schema: &Schema,
+    custom: bool,
+    object: &mut Value,
+    spec: Value,
+) -> Result<(), Failure> {
+    normalize(schema, custom, object);
+    object["spec"] = spec;
+    defaults::apply_beside_spec(schema, object, MAX_BODY)
+        .map_err(|error| Status::request_entity_too_large(error.to_string()))
+}
+
+fn normalize(schema: &Schema, custom: bool, value: &mut Value) {
     if custom {
         decode::normalize_metadata(value);
         defaults::drop_nulls(schema, value);
     } else {
         decode::normalize(schema, value);
     }
-    fill_defaults(schema, value)
 }
 
 fn fill_defaults(schema: &Schema, value: &mut Value) -> Result<(), Failure> {

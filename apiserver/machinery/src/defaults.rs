@@ -43,6 +43,16 @@ pub fn apply_within(schema: &Schema, value: &mut Value, bytes: usize) -> Result<
     if room.is_over() { Err(TooLarge(bytes)) } else { Ok(()) }
 }
 
+/// [`apply_within`] for an object whose `spec` has its defaults already. That is not entered, but the rules of the
+/// object's own type see it.
+pub fn apply_beside_spec(schema: &Schema, object: &mut Value, bytes: usize) -> Result<(), TooLarge> {
+    let Value::Object(fields) = object else { return Ok(()) };
+    let (mut room, has_spec) = (Room::of(bytes), fields.contains_key("spec"));
+    fill_own_fields(schema, fields, &mut room);
+    fill_children(schema, fields.iter_mut().filter(|(name, _)| !has_spec || *name != "spec"), &mut room);
+    if room.is_over() { Err(TooLarge(bytes)) } else { Ok(()) }
+}
+
 /// Replaces the status of an object of a built-in type by the default, and sets the defaults that follow from its metadata.
 /// Its `spec` must have its defaults already, and is not visited.
 pub fn reset_status(schema: &Schema, object: &mut Value) {
@@ -71,6 +81,11 @@ fn fill(schema: &Schema, value: &mut Value, room: &mut Room) {
 }
 
 fn fill_object(schema: &Schema, fields: &mut Map<String, Value>, room: &mut Room) {
+    fill_own_fields(schema, fields, room);
+    fill_children(schema, fields.iter_mut(), room);
+}
+
+fn fill_own_fields(schema: &Schema, fields: &mut Map<String, Value>, room: &mut Room) {
     for (name, property) in &schema.properties {
         let Some(default) = property.default() else { continue };
         let absent = match fields.get(&**name) {
@@ -95,8 +110,14 @@ fn fill_object(schema: &Schema, fields: &mut Map<String, Value>, room: &mut Room
     }
     // A rule may remove more fields than it adds: `stringData` is merged into `data`.
     room.take_fields(fields.len().saturating_sub(before));
-    for (name, value) in
-        fields.iter_mut().filter(|(_, value)| value.is_object() || value.is_array() || value.is_null())
+}
+
+fn fill_children<'a>(
+    schema: &Schema,
+    fields: impl Iterator<Item = (&'a String, &'a mut Value)>,
+    room: &mut Room,
+) {
+    for (name, value) in fields.filter(|(_, value)| value.is_object() || value.is_array() || value.is_null())
     {
         if room.is_over() {
             return;

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use super::options::FieldValidation;
 use super::{Call, MAX_BODY};
-use crate::decoding::{from_yaml, settle_fields, settle_known_fields};
+use crate::decoding::{from_yaml, settle_beside_spec, settle_fields, settle_known_fields};
 use crate::response::Failure;
 
 /// The encoding of a request body.
@@ -185,6 +185,25 @@ pub(crate) fn patched(
     report(call, problems, validation, |texts| invalid(value, format!("strict decoding error: {texts}")))?;
     keep_reset_of_managers(call, value);
     expected.settle(value, &unknown)
+}
+
+/// [`patched`] for a patch that has left the stored `spec` as it is, so that only the rest is checked. Returns false,
+/// and changes nothing, if there may be something to report.
+pub(super) fn patched_beside_spec(call: &Call<'_>, value: &mut Value) -> Result<bool, Failure> {
+    let Expected { schema, custom, kind, .. } = Expected::of(call);
+    if value["kind"] != kind || value["apiVersion"] != *call.served.api_version {
+        return Ok(false);
+    }
+    let Some(spec) = value.as_object_mut().and_then(|fields| fields.remove("spec")) else { return Ok(false) };
+    let is_well_typed = match custom {
+        true => validate::well_typed_metadata(value).is_ok(),
+        false => validate::mistyped(schema, value).is_none(),
+    };
+    if !is_well_typed || !decode::unknown_fields(schema, value).is_empty() {
+        value["spec"] = spec;
+        return Ok(false);
+    }
+    settle_beside_spec(schema, custom, value, spec).map(|()| true)
 }
 
 /// In a change of a built-in object, `managedFields: []` resets the owners as `[{}]` does. Decoding drops an empty list.

@@ -147,6 +147,12 @@ impl Patch {
             && !metadata.any(|(name, _)| name.ends_with("managedFields"))
     }
 
+    /// Whether it merges only into `metadata` and `status`, as the patches of kubelets and controllers do.
+    fn ignores_spec(&self) -> bool {
+        let mut fields = self.value.as_object().into_iter().flatten();
+        self.ignores_managers() && fields.all(|(name, _)| name == "metadata" || name == "status")
+    }
+
     /// Applies the patch to an object and checks the result like a request body. Not for server-side apply.
     pub(super) fn change(
         self,
@@ -155,12 +161,16 @@ impl Patch {
         current: &Value,
         validation: FieldValidation,
     ) -> Result<Value, Failure> {
+        let is_stored_kind = matches!(call.ctx.info.subresource.as_str(), "" | "status");
+        let keeps_spec = is_stored_kind && self.problems.is_empty() && self.ignores_spec();
         let (mut object, shown) = match self.kind {
             Kind::Json => (machinery::json(current, &self.value)?, None),
             Kind::Merge | Kind::Apply => (machinery::merge_owned(current, self.value)?, None),
             Kind::Strategic => (machinery::strategic(schema, current, &self.value)?, Some(&self.value)),
         };
-        input::patched(call, &mut object, shown, self.problems, validation)?;
+        if !(keeps_spec && input::patched_beside_spec(call, &mut object)?) {
+            input::patched(call, &mut object, shown, self.problems, validation)?;
+        }
         Ok(object)
     }
 }

@@ -14,6 +14,7 @@ mod managed_fields;
 mod refusals;
 mod subresources;
 mod typed_clients;
+mod unchanged_spec;
 mod watches;
 mod writes;
 

@@ -83,7 +83,7 @@ pub(crate) async fn change(
             defaults::apply(call.served.resource.schema.get(), &mut old);
         }
         let proposal = propose(Some(&old))?;
-        match once(writing, &view, current, &old, managers.as_ref(), proposal).await? {
+        match once(writing, &view, current, old, managers.as_ref(), proposal).await? {
             Some(written) => return Ok(written),
             None => continue,
         }
@@ -91,18 +91,18 @@ pub(crate) async fn change(
     Err(Status::modified(&call.group_resource(), call.name()))
 }
 
-/// One attempt; `None` if another write changed the object concurrently. With `old_managers`, neither `old` nor the
+/// One attempt; `None` if another write changed the object concurrently. With `old_managers`, neither the old object nor the
 /// proposal has `managedFields`.
 async fn once(
     writing: &Writing<'_>,
     view: &View,
     current: &Arc<Object>,
-    old: &Value,
+    old_object: Value,
     old_managers: Option<&DetachedManagers>,
     proposal: Proposal,
 ) -> Result<Option<Written>, Failure> {
     let call = writing.call;
-    let served = &call.served;
+    let (served, old) = (&call.served, &old_object);
     let Proposal { object: mut new, owned } = proposal;
     check_preconditions(call, &new, current)?;
     if writing.subresource().is_empty() {
@@ -170,6 +170,11 @@ async fn once(
         writing.check_size(object.len(), current.json.len())?;
         Command::Update { key, object, precondition, claims }
     };
+    // After the wait another thread may go on, for which freeing the trees costs more.
+    drop(old_object);
+    if !ends && !served.strategy.needs_after_write() {
+        new = Value::Null;
+    }
     match writing.propose_charged(charges, command).await? {
         Outcome::Rejected(
             Rejection::RevisionMismatch { .. } | Rejection::UidMismatch { .. } | Rejection::NotFound,
@@ -186,7 +191,9 @@ async fn once(
         }
         Outcome::Updated(object) => {
             served.mark_written(&object);
-            writing.after(Change::Stored(&new));
+            if served.strategy.needs_after_write() {
+                writing.after(Change::Stored(&new));
+            }
             Ok(Some(Written::Stored { object, created: false }))
         }
     }
