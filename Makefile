@@ -141,9 +141,10 @@ upgrade: ## Upgrade three servers and their agents from each release (only FROM=
 	@scripts/tools.sh test
 	@for release in $(or $(FROM),$(RELEASES)); do scripts/upgrade.sh $$release; done
 
+# With `-p litek8s`, the dependencies have the features of the release binary, and are not compiled again.
 .PHONY: sim-mesh
 sim-mesh: ## Simulate the mesh with SIM_SEEDS seeds (5000), or the one of SIM_SEED
-	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q --locked -p litek8s-integration --test simulation -- every_seed
+	@SIM_SEEDS=$${SIM_SEEDS:-5000} cargo test --release -q --locked -p litek8s -p litek8s-integration --test simulation -- every_seed
 
 .PHONY: check
 check: tools ## The checks that need no compiler: format, crate arrows, licences, words, links, chart, Python
