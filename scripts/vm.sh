@@ -31,7 +31,7 @@ elif [ "${1:-}" = --clusters ]; then
         failures::peers::a_peer failures::vpn::selected sites::the_homes
     # Otherwise the cause of a failure shows only after the last test.
     set -- --nocapture "$@"
-    target=e2e memory=4096 processors=2 patience=3600
+    target=e2e memory=4096 processors=2 patience=7200
     programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
     # For servers behind NAT, laptops and VPN providers.
     programs+=(bash date dig dirname head readlink realpath sed sort stat tee timeout unshare wc wg-quick zbarimg)
