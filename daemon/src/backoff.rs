@@ -1,7 +1,8 @@
-//! Exponential backoff: the schedule, the delays of one operation with jitter, and pauses for many writes. Time is an
-//! argument.
+//! Exponential backoff: the schedule, the delays of one operation with jitter, and pauses for many writes. Except in
+//! [`retry`], time is an argument.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,22 @@ impl Retry {
     /// Starts again with the first delay.
     pub fn reset(&mut self) {
         self.failures = 0;
+    }
+}
+
+/// Repeats `attempt` until it succeeds, at least every 10 s. Warns `failed to {action}` whenever the error changes.
+pub async fn retry<T, E: Display>(action: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let (mut delays, mut reported) = (Retry::new(Duration::from_millis(500), Duration::from_secs(10)), None);
+    loop {
+        let error = match attempt() {
+            Ok(value) => return value,
+            Err(error) => format!("{error:#}"),
+        };
+        if reported.as_ref() != Some(&error) {
+            tracing::warn!(error, "failed to {action}, retrying");
+            reported = Some(error);
+        }
+        tokio::time::sleep(delays.next_delay()).await;
     }
 }
 

@@ -10,6 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::{AgentStatus, Entry, Kind, SOCKET};
+use litek8s_daemon::backoff::retry;
 use litek8s_daemon::message::readable;
 use litek8s_reachability::{Peer, PeerState};
 use tokio::io::AsyncWriteExt;
@@ -41,12 +42,7 @@ impl StatusServer {
 
     async fn serve(&self) {
         // Any user can take the name, and must not keep the agent from running.
-        let listener = match UnixListener::bind(SOCKET) {
-            Ok(listener) => listener,
-            Err(error) => {
-                return tracing::warn!(%error, "failed to bind the socket for litek8s doctor, continuing");
-            }
-        };
+        let listener = retry("bind the socket for litek8s doctor", || UnixListener::bind(SOCKET)).await;
         loop {
             if let Err(error) = self.answer_next(&listener).await {
                 tracing::debug!(%error, "failed to answer litek8s doctor");

@@ -88,7 +88,7 @@ async fn pods_run_by_command_line_talk_at_their_addresses() -> Result<()> {
 }
 
 #[tokio::test]
-async fn running_pods_stay_guarded_when_the_pod_network_fails_to_start() -> Result<()> {
+async fn running_pods_stay_guarded_while_the_cni_socket_is_blocked() -> Result<()> {
     let cluster = Cluster::up("podguard", 1).await?;
     let web = RunningPod::start(&cluster.lab, &NODE, "web")?;
     let has_address = |family: &str| {
@@ -109,10 +109,8 @@ async fn running_pods_stay_guarded_when_the_pod_network_fails_to_start() -> Resu
     eventually("the new policy in the kernel", || has_address("inet"))?;
     has_address("bridge").context("the pod can forge its source address")?;
 
-    cluster.lab.kill(Role::Agent, &NODE)?;
     std::fs::remove_dir(&socket)?;
-    cluster.lab.revive().await?;
-    eventually("the pod network", || Ok(UnixStream::connect(&socket)?))?;
+    eventually("the socket", || Ok(UnixStream::connect(&socket)?))?;
     web.stop()?;
     cluster.passed()
 }

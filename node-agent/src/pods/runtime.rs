@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ipnet::IpNet;
+use litek8s_daemon::backoff::retry;
 use litek8s_daemon::files;
 use litek8s_kernel::Netns;
 use litek8s_plan::mesh::{pod_side, probe_address};
@@ -36,12 +37,8 @@ pub(crate) async fn configure(
     mut networks: watch::Receiver<Option<Vec<IpNet>>>,
     shutdown: CancellationToken,
 ) {
-    let cables = match Netns::current().and_then(Cables::open) {
-        Ok(cables) => cables,
-        Err(error) => {
-            return tracing::error!(%error, "failed to open the pod network; no pod can be connected");
-        }
-    };
+    let opening = retry("open the pod network", || Netns::current().and_then(Cables::open));
+    let Some(cables) = shutdown.run_until_cancelled(opening).await else { return };
     let [mut masquerading, _] = cables.tables.watches();
     let mut failing = false;
     loop {

@@ -4,6 +4,7 @@ mod cluster;
 mod kubelet;
 mod policy;
 mod probe;
+mod repair;
 mod socket;
 mod stored;
 
@@ -14,16 +15,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::Context;
-use futures::future::join;
+use futures::future::join3;
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::{Entry, Kind, Slot};
-use litek8s_daemon::files;
-use litek8s_kernel::{KernelError, Netns};
+use litek8s_kernel::Netns;
 use litek8s_plan::mesh;
 use litek8s_policy::Gate;
-use tokio::net::UnixListener;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -68,54 +66,46 @@ pub(crate) async fn serve(
     policy: Gate,
     shutdown: CancellationToken,
 ) {
-    let file = StateFile::new(&state_dir);
-    let opened: anyhow::Result<(UnixListener, Pods)> = async {
-        files::private_directory(&state_dir)?;
-        let mut pods = Pods {
-            cables: Cables::open(Netns::current()?)?,
-            file: file.clone(),
-            networks,
-            stored: Stored::default(),
-            has_unknown_pods: false,
-            policy: policy.clone(),
-            clients: kubelet.clients.clone(),
-            own_pods: kubelet.own_pods.clone(),
-            diagnostics: client.diagnostics().slot(),
-        };
-        pods.begin().await.context("pods of an earlier run")?;
-        Ok((socket::listen(&state_dir.join(SOCKET))?, pods))
-    }
-    .await;
-    match opened {
-        Ok((listener, pods)) => {
-            let pods = Arc::new(Mutex::new(pods));
-            kubelet.open(Ok(pods.clone()));
-            tokio::select! {
-                () = socket::answer_all(&listener, pods.clone(), &shutdown) => {}
-                _ = join(cluster::follow(&client, &pods, &kubelet.listed), file.sync_changes()) => {}
-            }
-        }
+    let cables = match Netns::current().and_then(Cables::open) {
+        Ok(cables) => cables,
         Err(error) => {
-            let error = format!("{error:#}");
+            let error = format!("{:#}", anyhow::Error::from(error));
             tracing::error!(error, "failed to set up the pod network; no pod can be connected");
-            kubelet.open(Err(error));
-            // The pods of an earlier agent run on. While they are unknown, the kernel keeps its rules.
-            if let Some(attachments) = policy::saved_attachments(&file) {
-                policy.set_attachments(attachments);
-            }
+            // The pods of an earlier agent run on. While `policy` is told of none, the kernel keeps its rules.
+            return kubelet.open(Err(error));
         }
+    };
+    let file = StateFile::new(&state_dir);
+    let mut pods = Pods {
+        cables,
+        file: file.clone(),
+        networks,
+        stored: Stored::default(),
+        has_unknown_pods: false,
+        policy,
+        clients: kubelet.clients.clone(),
+        own_pods: kubelet.own_pods.clone(),
+        diagnostics: client.diagnostics().slot(),
+    };
+    pods.begin().await;
+    let pods = Arc::new(Mutex::new(pods));
+    kubelet.open(Ok(pods.clone()));
+    tokio::select! {
+        () = socket::serve(&state_dir, pods.clone(), &shutdown) => {}
+        _ = join3(cluster::follow(&client, &pods, &kubelet.listed), repair::run(&pods), file.sync_changes()) => {}
     }
 }
 
 impl Pods {
     /// Continues with the pods of the file. After a boot none is connected, and their addresses are reserved.
-    async fn begin(&mut self) -> Result<(), Failure> {
+    async fn begin(&mut self) {
         let saved = self.file.load().unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to load the pods' addresses; no pod is connected until a server answers");
             self.diagnostics.set([Entry::failed(Kind::Checkpoint, self.file.checkpoint.path().display(), error)]);
             None
         });
-        self.has_unknown_pods = saved.is_none() && !self.cables.connected().await?.is_empty();
+        self.has_unknown_pods =
+            saved.is_none() && !self.cables.connected().await.is_ok_and(|pods| pods.is_empty());
         self.stored = Stored { version: stored::VERSION, ..saved.unwrap_or_default() };
         let boot = boot::id();
         if !boot::is_same(&self.stored.boot, &boot) {
@@ -125,7 +115,11 @@ impl Pods {
         let keys = self.stored.book.pods().iter().map(|pod| pod.key.clone());
         let probes: Vec<Key> = keys.filter(Key::is_of_probe).collect();
         probes.iter().for_each(|key| self.stored.book.free(key, Instant::now()));
-        if self.has_unknown_pods { Ok(()) } else { self.remove_strays().await }
+        if !self.has_unknown_pods
+            && let Err(error) = self.remove_strays().await
+        {
+            tracing::warn!(%error, "failed to remove the links of former pods, retrying when a server answers");
+        }
     }
 
     /// Removes the veth pairs without a pod.
@@ -261,15 +255,6 @@ impl Pods {
             return Err(Failure::new(Failure::UNAVAILABLE, "every pod address is taken"));
         }
         Ok(())
-    }
-
-    /// Undoes what other programs did to the pods' nftables tables.
-    fn repair_tables(&self) -> Result<(), KernelError> {
-        if self.stored.book.pods().is_empty() {
-            return Ok(());
-        }
-        let masquerading = self.cables.masquerade(self.stored.book.gateways(&self.stored.networks));
-        masquerading.and(self.cables.map_ports(&host_ports::mappings(self.stored.book.pods()), &[]))
     }
 
     /// Removes the bridge when no pod is left.

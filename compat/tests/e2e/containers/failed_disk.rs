@@ -57,8 +57,29 @@ fn await_event(cluster: &Cluster, reason: &str, text: &str) -> Result<()> {
 }
 
 mod long {
+    use litek8s_lab::Role;
+
     use super::*;
     use crate::containers::on_node;
+
+    #[tokio::test]
+    async fn an_agent_that_fails_to_create_its_sockets_runs_pods_and_creates_them_later() -> Result<()> {
+        let cluster = start("nosockets", Layout::lan(1)).await?;
+        web_on_every_node(&cluster, "old")?;
+        let sockets = format!(
+            "{}/cni.sock /var/lib/kubelet/device-plugins/kubelet.sock /var/lib/kubelet/pod-resources/kubelet.sock",
+            cluster.lab.state_dir(&NODE).display()
+        );
+        let each =
+            |script: &str| on_node(&cluster, &format!("set -e; for path in {sockets}; do {script}; done"));
+        each("rm $path; mkdir $path")?;
+        cluster.lab.kill(Role::Agent, &NODE)?;
+        cluster.lab.revive().await?;
+        web_on_every_node(&cluster, "new")?;
+        each("rmdir $path")?;
+        within(TIMEOUT, "the sockets", || each("test -S $path"))?;
+        cluster.passed()
+    }
 
     #[tokio::test]
     async fn a_short_freeze_is_no_failure_and_a_read_only_disk_for_logs_is_one() -> Result<()> {

@@ -58,7 +58,7 @@ impl Manager {
         }))
     }
 
-    /// Registers the plugins that call the socket below the kubelet's `root`. Returns only if it cannot listen there.
+    /// Registers the plugins that call the socket below the kubelet's `root`. Returns only if another kubelet listens there.
     pub async fn serve(&self, root: &Path) {
         self.0.registry.serve(root).await;
     }

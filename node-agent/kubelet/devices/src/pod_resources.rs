@@ -57,8 +57,8 @@ struct Lister {
 }
 
 impl Manager {
-    /// Serves `PodResourcesLister` below the kubelet's `root`, about the `pods` that have not finished. Returns only if it
-    /// cannot listen there.
+    /// Serves `PodResourcesLister` below the kubelet's `root`, about the `pods` that have not finished. Returns only if
+    /// another kubelet listens there.
     pub async fn serve_pod_resources(&self, root: &Path, pods: Box<dyn Fn() -> Vec<Arc<Pod>> + Send + Sync>) {
         let lister = Arc::new(Lister { manager: self.clone(), pods });
         let server = Server::default()
@@ -69,12 +69,8 @@ impl Manager {
                 "/v1.PodResourcesLister/GetAllocatableResources",
                 lister.method(|it, ()| Ok(it.allocatable())),
             );
-        let directory = root.join(socket::POD_RESOURCES);
-        match socket::listen(&directory) {
-            Ok(listener) => server.serve(listener).await,
-            Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "failed to serve pod resources, continuing without");
-            }
+        if let Some(listener) = socket::listen(&root.join(socket::POD_RESOURCES)).await {
+            server.serve(listener).await;
         }
     }
 }

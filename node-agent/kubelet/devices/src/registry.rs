@@ -32,20 +32,12 @@ impl Registry {
         Self { inventory: watch::Sender::new(inventory), tasks: Arc::default() }
     }
 
-    /// Serves `v1beta1.Registration`. Returns only if it cannot.
+    /// Serves `v1beta1.Registration`. Returns only if another kubelet does.
     pub(crate) async fn serve(&self, root: &Path) {
-        let directory = root.join(socket::DIRECTORY);
-        match socket::listen(&directory) {
-            Ok(listener) => {
-                let (this, root) = (self.clone(), root.to_owned());
-                let method =
-                    move |request: RegisterRequest| this.clone().handle(root.clone(), request).boxed();
-                litek8s_plugins::serve(listener, method).await;
-            }
-            Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "failed to listen for device plugins, continuing without");
-            }
-        }
+        let Some(listener) = socket::listen(&root.join(socket::DIRECTORY)).await else { return };
+        let (this, root) = (self.clone(), root.to_owned());
+        let method = move |request: RegisterRequest| this.clone().handle(root.clone(), request).boxed();
+        litek8s_plugins::serve(listener, method).await;
     }
 
     async fn handle(self, root: PathBuf, request: RegisterRequest) -> Result<(), String> {

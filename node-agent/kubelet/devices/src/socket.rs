@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Component, Path};
 
+use litek8s_daemon::backoff::retry;
 use litek8s_plugins::Endpoint;
 use tokio::net::UnixListener;
 
@@ -15,11 +16,20 @@ pub const DIRECTORY: &str = "device-plugins";
 pub const POD_RESOURCES: &str = "pod-resources";
 const SOCKET: &str = "kubelet.sock";
 
+/// Tries until it can listen. Gives up if another kubelet does, which would otherwise lose its socket at its restart.
+pub(crate) async fn listen(directory: &Path) -> Option<UnixListener> {
+    let listener = retry(&format!("listen in {}", directory.display()), || try_listen(directory)).await;
+    if listener.is_none() {
+        tracing::warn!(directory = %directory.display(), "failed to listen where another kubelet does: stop it and restart the agent");
+    }
+    listener
+}
+
 /// Makes the running plugins register again: some watch for the loss of their own socket, others for a new one of ours.
-pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
+fn try_listen(directory: &Path) -> io::Result<Option<UnixListener>> {
     let path = directory.join(SOCKET);
     if UnixStream::connect(&path).is_ok() {
-        return Err(io::Error::other("another kubelet listens there: stop it and restart the agent"));
+        return Ok(None);
     }
     for entry in fs::read_dir(directory)?.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_socket()) {
@@ -28,7 +38,7 @@ pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
     }
     let listener = UnixListener::bind(&path)?;
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
-    Ok(listener)
+    Ok(Some(listener))
 }
 
 /// The socket that a plugin has named in its registration.
@@ -61,11 +71,12 @@ mod tests {
         let path = |name: &str| root.path().join(DIRECTORY).join(name);
         fs::create_dir(path("")).unwrap();
         fs::write(path("file"), "").unwrap();
-        let (other, _plugin) = (listen(&path("")).unwrap(), UnixListener::bind(path("plugin.sock")).unwrap());
+        let (other, _plugin) =
+            (listen(&path("")).await.unwrap(), UnixListener::bind(path("plugin.sock")).unwrap());
         remove_socket(root.path()).unwrap();
-        assert!(listen(&path("")).is_err() && path("plugin.sock").exists());
+        assert!(listen(&path("")).await.is_none() && path("plugin.sock").exists());
         drop(other);
-        listen(&path("")).unwrap();
+        listen(&path("")).await.unwrap();
         assert!(!path("plugin.sock").exists() && path("file").exists());
     }
 

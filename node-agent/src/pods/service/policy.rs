@@ -5,8 +5,6 @@ use std::net::IpAddr;
 use tokio::sync::Mutex;
 
 use super::Pods;
-use super::stored::StateFile;
-use crate::boot;
 use crate::pods::book::Book;
 use crate::pods::cables::{host_end, mac};
 use crate::pods::protocol::{Answer, Attachment, Failure};
@@ -24,12 +22,6 @@ pub(super) fn attachments(book: &Book) -> Vec<litek8s_policy::Attachment> {
         })
     });
     attachments.collect()
-}
-
-/// The pods that an earlier agent has left connected; `None` if they are unknown.
-pub(super) fn saved_attachments(file: &StateFile) -> Option<Vec<litek8s_policy::Attachment>> {
-    let saved = file.load().ok()??;
-    Some(if boot::is_same(&saved.boot, &boot::id()) { attachments(&saved.book) } else { Vec::new() })
 }
 
 /// Connects a plugin's pod and waits for its admission. Other requests are handled meanwhile.

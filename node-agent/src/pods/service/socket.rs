@@ -1,4 +1,4 @@
-//! The agent's side of the CNI socket. Between requests, it repairs the pods' nftables tables.
+//! The agent's side of the CNI socket. The agent's own kubelet does not need it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -6,52 +6,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use litek8s_daemon::backoff::retry;
 use litek8s_daemon::files;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Pods, policy};
+use crate::pods::SOCKET;
 use crate::pods::protocol::{Answer, Failure, LONGEST, Question};
 
 /// How long a plugin may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How soon a failed repair of the pods' nftables tables is tried again.
-const RETRY: Duration = Duration::from_secs(5);
 /// How many plugins may be connected at the same time.
 const MAX_CONNECTIONS: usize = 64;
 
-pub(super) fn listen(socket: &Path) -> anyhow::Result<UnixListener> {
+fn listen(state_dir: &Path) -> anyhow::Result<UnixListener> {
+    files::private_directory(state_dir).with_context(|| state_dir.display().to_string())?;
+    let socket = state_dir.join(SOCKET);
     // A socket of an earlier run. A state directory belongs to a single agent.
-    let _ = std::fs::remove_file(socket);
-    let listener = UnixListener::bind(socket).with_context(|| socket.display().to_string())?;
+    let _ = std::fs::remove_file(&socket);
+    let listener = UnixListener::bind(&socket).with_context(|| socket.display().to_string())?;
     std::fs::set_permissions(socket, PermissionsExt::from_mode(files::PRIVATE_FILE))?;
     Ok(listener)
 }
 
-pub(super) async fn answer_all(
-    listener: &UnixListener,
-    pods: Arc<Mutex<Pods>>,
-    shutdown: &CancellationToken,
-) {
+/// Answers plugins until `shutdown`.
+pub(super) async fn serve(state_dir: &Path, pods: Arc<Mutex<Pods>>, shutdown: &CancellationToken) {
+    let listening = retry("listen for CNI plugins", || listen(state_dir));
+    let Some(listener) = shutdown.run_until_cancelled(listening).await else { return };
     let mut tasks = JoinSet::new();
-    let [mut masquerading, mut host_ports] = pods.lock().await.cables.tables.watches();
-    // The tables may have been changed while no agent ran.
-    let mut repair = Some(Instant::now());
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
-            () = masquerading.changed() => repair = Some(Instant::now()),
-            () = host_ports.changed() => repair = Some(Instant::now()),
-            () = tokio::time::sleep_until(repair.unwrap_or_else(Instant::now)), if repair.is_some() => {
-                repair = pods.lock().await.repair_tables().err().map(|error| {
-                    tracing::warn!(%error, "failed to repair the pods' nftables tables, retrying");
-                    Instant::now() + RETRY
-                });
-            }
             Some(_) = tasks.join_next() => {}
             accepted = listener.accept(), if tasks.len() < MAX_CONNECTIONS => match accepted {
                 Ok((stream, _)) => {
