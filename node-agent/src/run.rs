@@ -69,7 +69,9 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             let forwards = dns.forwards();
             all.push(Box::new(dns));
-            all.push(Box::new(Cni::service(context, network.clone(), policy_gate)));
+            all.push(Box::new(
+                Cni::service(context, network.clone(), policy_gate).context(NEEDS_CAPABILITIES)?,
+            ));
             let connect_pod = Box::new(move || network.clone().probe_pod().boxed());
             all.push(Box::new(StreamServer::new(context, kubelet.containers(), connect_pod, forwards)));
             all.push(Box::new(kubelet));

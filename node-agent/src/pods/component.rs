@@ -7,10 +7,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use litek8s_client::Client;
+use litek8s_kernel::{KernelError, Netns};
 use litek8s_policy::Gate;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::cables::Cables;
 use super::{KubeletNetwork, networks, runtime, service};
 use crate::Options;
 use crate::component::{Component, Context};
@@ -28,13 +30,18 @@ pub(crate) struct Cni {
 
 impl Cni {
     /// Connects pods itself: those of `kubelet`, and those of CNI plugins.
-    pub(crate) fn service(context: &Context<'_>, kubelet: KubeletNetwork, policy: Gate) -> Self {
+    pub(crate) fn service(
+        context: &Context<'_>,
+        kubelet: KubeletNetwork,
+        policy: Gate,
+    ) -> Result<Self, KernelError> {
+        let cables = Cables::open(Netns::current()?)?;
         let (networks, networks_rx) = watch::channel(None);
         let (state_dir, client) = (context.options.state_dir.clone(), context.client.clone());
         let work = Box::new(|shutdown| {
-            service::serve(state_dir, client, networks_rx, kubelet, policy, shutdown).boxed()
+            service::serve(cables, state_dir, client, networks_rx, kubelet, policy, shutdown).boxed()
         });
-        Self { client: Some(context.client.clone()), networks, work }
+        Ok(Self { client: Some(context.client.clone()), networks, work })
     }
 
     /// Writes the container runtime's configuration into `directory`. Without the mesh, other nodes would not reach

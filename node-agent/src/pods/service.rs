@@ -58,7 +58,8 @@ struct Pods {
 }
 
 /// Handles the requests of plugins and of `kubelet` until `shutdown`. Pods stay connected after that.
-pub(crate) async fn serve(
+pub(super) async fn serve(
+    cables: Cables,
     state_dir: PathBuf,
     client: Client,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
@@ -66,15 +67,6 @@ pub(crate) async fn serve(
     policy: Gate,
     shutdown: CancellationToken,
 ) {
-    let cables = match Netns::current().and_then(Cables::open) {
-        Ok(cables) => cables,
-        Err(error) => {
-            let error = format!("{:#}", anyhow::Error::from(error));
-            tracing::error!(error, "failed to set up the pod network; no pod can be connected");
-            // The pods of an earlier agent run on. While `policy` is told of none, the kernel keeps its rules.
-            return kubelet.open(Err(error));
-        }
-    };
     let file = StateFile::new(&state_dir);
     let mut pods = Pods {
         cables,
@@ -89,7 +81,7 @@ pub(crate) async fn serve(
     };
     pods.begin().await;
     let pods = Arc::new(Mutex::new(pods));
-    kubelet.open(Ok(pods.clone()));
+    kubelet.open(pods.clone());
     tokio::select! {
         () = socket::serve(&state_dir, pods.clone(), &shutdown) => {}
         _ = join3(cluster::follow(&client, &pods, &kubelet.listed), repair::run(&pods), file.sync_changes()) => {}

@@ -24,13 +24,11 @@ use crate::pods::reserved_ports::ReservedPorts;
 /// How long a pod without a reserved address waits for the list of Pods. The kubelet tries again after that.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pods of the node once the service has started, or why it could not.
-type Opened = Option<Result<Arc<Mutex<Pods>>, String>>;
-
 /// The kubelet's end of the service. Clones share it.
 #[derive(Clone)]
 pub(crate) struct KubeletNetwork {
-    opened: watch::Sender<Opened>,
+    /// The pods of the node, once the service has read its file.
+    opened: watch::Sender<Option<Arc<Mutex<Pods>>>>,
     pub(super) own_pods: watch::Sender<OwnPods>,
     /// For the pods of CNI plugins.
     pub(super) clients: ClientGate,
@@ -56,14 +54,14 @@ impl KubeletNetwork {
         }
     }
 
-    pub(super) fn open(&self, pods: Result<Arc<Mutex<Pods>>, String>) {
+    pub(super) fn open(&self, pods: Arc<Mutex<Pods>>) {
         self.opened.send_replace(Some(pods));
     }
 
     async fn lock(&self) -> Result<OwnedMutexGuard<Pods>, String> {
         let opened =
             self.opened.subscribe().wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
-        Ok(opened.ok_or("the pod network has ended")??.lock_owned().await)
+        Ok(opened.ok_or("the pod network has ended")?.lock_owned().await)
     }
 
     /// Connects a namespace from which probes take the way of a pod's packets.
@@ -112,8 +110,7 @@ impl PodNetwork for KubeletNetwork {
 
     fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            // A service that could not start has connected nothing, and pods on the host's network must still run.
-            let Ok(mut pods) = self.lock().await else { return Ok(()) };
+            let mut pods = self.lock().await?;
             if pods.stored.book.release(|reserved| reserved == uid, Instant::now()) {
                 pods.save().map_err(|error| sentence(error.into()))?;
             }
@@ -123,7 +120,7 @@ impl PodNetwork for KubeletNetwork {
 
     fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let Ok(mut pods) = self.lock().await else { return Ok(()) };
+            let mut pods = self.lock().await?;
             pods.unplug(&Key::of_kubelet(uid), Book::disconnect).await.map_err(sentence)
         })
     }
