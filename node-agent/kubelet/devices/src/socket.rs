@@ -18,7 +18,9 @@ const SOCKET: &str = "kubelet.sock";
 
 /// Tries until it can listen. Gives up if another kubelet does, which would otherwise lose its socket at its restart.
 pub(crate) async fn listen(directory: &Path) -> Option<UnixListener> {
-    let listener = retry(&format!("listen in {}", directory.display()), || try_listen(directory)).await;
+    let mut is_cleared = false;
+    let listener =
+        retry(&format!("listen in {}", directory.display()), || try_listen(directory, &mut is_cleared)).await;
     if listener.is_none() {
         tracing::warn!(directory = %directory.display(), "failed to listen where another kubelet does: stop it and restart the agent");
     }
@@ -26,16 +28,18 @@ pub(crate) async fn listen(directory: &Path) -> Option<UnixListener> {
 }
 
 /// Makes the running plugins register again: some watch for the loss of their own socket, others for a new one of ours.
-fn try_listen(directory: &Path) -> io::Result<Option<UnixListener>> {
+/// A plugin that comes after that cannot register yet and retries by itself, so a further attempt leaves its socket.
+fn try_listen(directory: &Path, is_cleared: &mut bool) -> io::Result<Option<UnixListener>> {
     let path = directory.join(SOCKET);
     if UnixStream::connect(&path).is_ok() {
         return Ok(None);
     }
     for entry in fs::read_dir(directory)?.flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_socket()) {
+        if entry.file_type().is_ok_and(|kind| kind.is_socket()) && (!*is_cleared || entry.path() == path) {
             remove(&entry.path())?;
         }
     }
+    *is_cleared = true;
     let listener = UnixListener::bind(&path)?;
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     Ok(Some(listener))
@@ -78,6 +82,19 @@ mod tests {
         drop(other);
         listen(&path("")).await.unwrap();
         assert!(!path("plugin.sock").exists() && path("file").exists());
+    }
+
+    #[tokio::test]
+    async fn a_retry_leaves_the_socket_that_a_plugin_has_created_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let [own, plugin] = [SOCKET, "plugin.sock"].map(|name| directory.path().join(name));
+        fs::create_dir(&own).unwrap();
+        let _old = UnixListener::bind(&plugin).unwrap();
+        let mut listening = Box::pin(listen(directory.path()));
+        assert!(futures::poll!(&mut listening).is_pending() && !plugin.exists());
+        let _new = UnixListener::bind(&plugin).unwrap();
+        fs::remove_dir(&own).unwrap();
+        assert!(listening.await.is_some() && plugin.exists());
     }
 
     #[test]
