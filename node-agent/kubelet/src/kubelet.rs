@@ -145,8 +145,9 @@ impl Kubelet {
         let table = host.table.clone();
         let active =
             move || table.all().iter().filter(|it| !it.progress.finished).map(|it| it.pod.clone()).collect();
-        let plugins =
-            OptionFuture::from(host.plugins.as_ref().map(|plugins| plugins.run(&host.devices, active)));
+        let plugins = OptionFuture::from(
+            host.plugins.as_ref().map(|plugins| plugins.run(&host.state_dir, &host.devices, active)),
+        );
         let plugins = join3(plugins, host.devices.run(), devices::report(&host.client, &host.devices));
         let others = async { tokio::join!(report, eviction.run(), images, local_path, plugins, drain) };
         tokio::select! {

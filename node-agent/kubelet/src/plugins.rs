@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::Client;
+use litek8s_daemon::backoff::retry;
 use litek8s_plugins::{Handler, Plugin};
 
 use crate::root::Root;
@@ -26,17 +27,21 @@ impl Plugins {
             );
         });
         let root = opened.ok()?;
+        // On a full disk, volumes must still be mounted and released. `run` reports the failure and retries.
+        let _ = root.save(state_dir);
         Some(Self { csi: litek8s_csi::Manager::new(client.clone(), &root.path, state_dir), root })
     }
 
     /// Never returns. `active` lists the pods that have not finished.
     pub(crate) async fn run(
         &self,
+        state_dir: &Path,
         devices: &litek8s_devices::Manager,
         active: impl Fn() -> Vec<Arc<Pod>> + Send + Sync + 'static,
     ) {
         let (root, handler) = (&self.root.path, ByKind { csi: self.csi.clone(), devices: devices.clone() });
         tokio::join!(
+            retry("record the kubelet's root directory", || self.root.save(state_dir)),
             litek8s_plugins::run(root.join("plugins_registry"), handler),
             self.csi.report(),
             devices.serve(root),

@@ -15,7 +15,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use litek8s_daemon::checkpoint::Checkpoint;
+use litek8s_daemon::checkpoint::{Checkpoint, LoadError};
 use litek8s_volume::{directory, mount, remove};
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,7 @@ impl Root {
     /// The root that was last used with this state directory.
     pub(crate) fn load(state_dir: &Path) -> anyhow::Result<Option<Self>> {
         let file = Checkpoint::new(state_dir, FILE);
-        match file.load::<Self>().with_context(|| format!("failed to read {}", file.path().display()))? {
+        match file.load::<Self>()? {
             Some(Self { version, .. }) if version > VERSION => {
                 bail!(
                     "{} has format version {version}, and this release reads up to {VERSION}",
@@ -79,13 +79,20 @@ impl Root {
         }
     }
 
-    /// Makes `path` a shared mount that has the directories which drivers mount.
+    /// Makes `path` a shared mount that has the directories which drivers mount. The caller saves the result.
     pub(crate) fn open(state_dir: &Path, path: &Path) -> anyhow::Result<Self> {
         ensure!(
             path.canonicalize().ok() != Some(state_dir.canonicalize()?),
             "it is the agent's state directory"
         );
-        let mut saved = Self::load(state_dir)?;
+        let mut saved = match Self::load(state_dir) {
+            // The file tells the cleanup what is ours. No volume depends on it.
+            Err(error) if error.is::<LoadError>() => {
+                tracing::warn!(%error, "failed to load {FILE}, replacing it");
+                None
+            }
+            loaded => loaded?,
+        };
         if let Some(former) = saved.take_if(|saved| saved.path != path) {
             if litek8s_csi::has_volumes(state_dir) {
                 tracing::warn!(
@@ -97,7 +104,7 @@ impl Root {
             former.remove(state_dir)?;
         }
         let new = || Self { version: VERSION, path: path.to_owned(), ..Self::default() };
-        let mut root = saved.clone().unwrap_or_else(new);
+        let mut root = saved.unwrap_or_else(new);
         let directories = SOCKET_DIRS.iter().chain(&[PODS]).map(|name| path.join(name));
         for missing in [path.to_owned()].into_iter().chain(directories).filter(|one| !one.exists()) {
             let created = DirBuilder::new().recursive(true).mode(0o750).create(&missing);
@@ -109,12 +116,16 @@ impl Root {
         if mount::make_shared(path)? {
             root.bound_in = Some(boot_id()?);
         }
-        if saved.as_ref() != Some(&root) {
-            Checkpoint::new(state_dir, FILE)
-                .save(&root)
-                .with_context(|| format!("failed to write {FILE}"))?;
-        }
         Ok(root)
+    }
+
+    /// Writes the file, unless it is current.
+    pub(crate) fn save(&self, state_dir: &Path) -> anyhow::Result<()> {
+        if Self::load(state_dir).is_ok_and(|saved| saved.as_ref() == Some(self)) {
+            return Ok(());
+        }
+        let file = Checkpoint::new(state_dir, FILE);
+        file.save(self).with_context(|| file.path().display().to_string())
     }
 
     pub(crate) fn pod(&self, uid: impl AsRef<Path>) -> PublicPodDir {

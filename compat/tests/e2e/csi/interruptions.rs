@@ -60,6 +60,9 @@ async fn at_every_step(csi: &CsiCluster, interruption: Interruption) -> Result<(
     csi.expand(&growing, "16Mi")?;
     csi.driver.await_faults(&all)?;
 
+    // No volume may depend on this file.
+    let root_file = lab.state_dir(&NODE_2).join("kubelet-root.json");
+    csi.on_node(&NODE_2, &format!("file={}; test -s $file && : >$file && sync $file", root_file.display()))?;
     match interruption {
         Interruption::Kill => lab.kill(Role::Agent, &NODE_2)?,
         Interruption::Reset => lab.power_off(&NODE_2).await?,

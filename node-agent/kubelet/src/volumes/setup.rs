@@ -170,7 +170,7 @@ impl PodVolumes {
         volume: &Volume,
         persistent: Option<Arc<PersistentVolume>>,
     ) -> Result<MountedVolume, VolumeError> {
-        let cause = "the node cannot use its --kubelet-root-dir; the agent's log says why";
+        let cause = "the node cannot use its --kubelet-root-dir: correct what the agent's log names, and restart the agent";
         let csi = self.csi.as_ref().ok_or_else(|| VolumeError::setup(&volume.name, cause))?;
         let litek8s_csi::Mounted { path, read_only, block, .. } =
             csi.mount(pod, volume, persistent, &self.recovered).await?;

@@ -24,6 +24,7 @@ use super::{PodVolumes, VolumeError};
 use crate::config::fixtures::{context, first, pod};
 use crate::objects::Objects;
 use crate::plugins::Plugins;
+use crate::root::Root;
 
 const STATE_DIR: &str = "LITEK8S_TEST_STATE_DIR";
 const UID: &str = "00000000-0000-4000-8000-000000000000";
@@ -419,6 +420,44 @@ fn the_root_is_shared_can_be_changed_and_goes_with_the_cleanup() {
         drop(std::os::unix::net::UnixListener::bind(new.join("plugins/driver/csi.sock")).unwrap());
         crate::cleanup(state).unwrap();
         assert!(mounts(state).is_empty() && fs::read_dir(state).unwrap().next().is_none());
+    });
+}
+
+#[test]
+fn a_damaged_record_of_the_root_is_replaced_and_that_of_a_later_release_is_kept() {
+    isolated(async |state| {
+        let (root, file) = (state.join("root"), state.join("kubelet-root.json"));
+        fs::write(scratch_in_root(state, &root).await.join("file"), "kept").unwrap();
+        for damaged in ["", "\0\0\0\0", r#"{"version":1,"pa"#] {
+            fs::write(&file, damaged).unwrap();
+            assert_eq!(text(scratch_in_root(state, &root).await.join("file")), "kept");
+            assert_eq!(Root::load(state).unwrap().unwrap().path, root);
+        }
+        let later = text(file.clone()).replace(r#""version":1"#, r#""version":2"#);
+        fs::write(&file, &later).unwrap();
+        assert!(Plugins::open(&Server::default().client(), state, &root).is_none());
+        assert_eq!(text(file), later);
+    });
+}
+
+#[test]
+fn the_root_is_used_on_a_full_disk_and_recorded_when_there_is_room() {
+    isolated(async |directory| {
+        let (state, root) = (directory.join("state"), directory.join("root"));
+        litek8s_volume::mount::tmpfs(&state, Some(64 << 10), 0o700, None).unwrap();
+        fs::write(state.join("filler"), vec![1; 128 << 10]).unwrap_err();
+        let plugins = Plugins::open(&Server::default().client(), &state, &root).unwrap();
+        let devices = litek8s_devices::Manager::open(&state, "boot".to_owned());
+        let mut running = Box::pin(plugins.run(&state, &devices, Vec::new));
+        assert!(futures::poll!(&mut running).is_pending() && Root::load(&state).unwrap().is_none());
+
+        fs::remove_file(state.join("filler")).unwrap();
+        for _ in 0..600 {
+            if Root::load(&state).unwrap().is_none() {
+                tokio::time::timeout(Duration::from_millis(100), &mut running).await.unwrap_err();
+            }
+        }
+        assert_eq!(Root::load(&state).unwrap().as_ref(), Some(&plugins.root));
     });
 }
 
