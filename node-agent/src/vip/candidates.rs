@@ -71,10 +71,13 @@ impl Candidate {
     }
 }
 
-/// The VipAddresses of all nodes that are not being deleted, by `namespace/name`. The objects are those of the client's
-/// cache.
+/// The VipAddresses of all nodes, by `namespace/name`. The objects are those of the client's cache.
 #[derive(Debug, Default)]
-pub(crate) struct Placements(BTreeMap<String, Arc<VipPlacement>>);
+pub(crate) struct Placements {
+    live: BTreeMap<String, Arc<VipPlacement>>,
+    /// Being deleted. Their nodes may still serve them.
+    withdrawn: BTreeMap<String, Arc<VipPlacement>>,
+}
 
 impl Placements {
     /// Applies a change, and returns whether it concerns `node` as a successor.
@@ -82,13 +85,22 @@ impl Placements {
         let is_live = |placement: &Arc<VipPlacement>| !placement.is_withdrawn();
         let (before, after) = match change {
             Change::Reset(all) => {
-                self.0 = all.into_iter().filter(is_live).map(|one| (vips::key_of(&one), one)).collect();
+                (self.live, self.withdrawn) =
+                    all.into_iter().map(|one| (vips::key_of(&one), one)).partition(|(_, one)| is_live(one));
                 return true;
             }
             Change::Apply(one) if is_live(&one) => {
-                (self.0.insert(vips::key_of(&one), one.clone()), Some(one))
+                self.withdrawn.remove(&vips::key_of(&one));
+                (self.live.insert(vips::key_of(&one), one.clone()), Some(one))
             }
-            Change::Apply(one) | Change::Delete(one) => (self.0.remove(&vips::key_of(&one)), None),
+            Change::Apply(one) => {
+                self.withdrawn.insert(vips::key_of(&one), one.clone());
+                (self.live.remove(&vips::key_of(&one)), None)
+            }
+            Change::Delete(one) => {
+                self.withdrawn.remove(&vips::key_of(&one));
+                (self.live.remove(&vips::key_of(&one)), None)
+            }
         };
         let [before, after] = [&before, &after].map(|placement| {
             let one = placement.as_ref().filter(|one| rank(one, node).is_some())?;
@@ -97,19 +109,25 @@ impl Placements {
         before != after
     }
 
+    /// The VIPs that have a VipAddress, be it a withdrawn one.
+    pub(crate) fn vips(&self) -> BTreeSet<IpAddr> {
+        self.all().chain(self.withdrawn.values()).filter_map(|one| vips::address_of(one)).collect()
+    }
+
+    /// Those that are not withdrawn.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<VipPlacement>> {
-        self.0.values()
+        self.live.values()
     }
 
     /// The VipAddresses that name `node` as a successor.
     pub(crate) fn of_successor<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a VipAddress> {
-        self.0.values().filter(move |one| rank(one, node).is_some()).map(|one| &one.address)
+        self.live.values().filter(move |one| rank(one, node).is_some()).map(|one| &one.address)
     }
 
     /// Whether the candidate's address has a newer VipAddress. A node that advertises it together with others is
     /// replaced by a list of successors, which a new VipAddress gets only after its creation.
     pub(crate) fn has_replaced(&self, candidate: &Candidate) -> bool {
-        self.0.values().any(|one| {
+        self.live.values().any(|one| {
             let is_newer = one.metadata.uid.as_ref() != Some(&candidate.uid);
             one.spec.virtual_cidr.parse().is_ok_and(|cidr: IpNet| cidr.addr() == candidate.vip.address())
                 && if candidate.is_anycast() { !is_newer || !one.successors.is_empty() } else { is_newer }
@@ -141,13 +159,13 @@ impl Placements {
                 is_shared: !placement.successors.is_empty() || is_shared(&placement.spec.network),
             }
         };
-        let standby = self.0.values().filter_map(|placement| {
+        let standby = self.live.values().filter_map(|placement| {
             let (rank, mut vip) = (rank(placement, node)?, vips::read(&placement.on_successor(node)?).ok()?);
             // A takeover outlasts its VipAddress, whose name may go to another address of this node.
             vip.name = format!("{}@{}", vip.name, placement.spec.node);
             Some(candidate(vip, placement, rank))
         });
-        let own = own.iter().map(|vip| match self.0.get(&vip.name) {
+        let own = own.iter().map(|vip| match self.live.get(&vip.name) {
             Some(placement) if placement.spec.node == node => candidate(vip.clone(), placement, 0),
             Some(_) | None => Candidate::own(vip.clone()),
         });

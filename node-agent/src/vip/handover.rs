@@ -176,6 +176,13 @@ impl Handover {
         self.log(written);
     }
 
+    /// Notes that the VIP has had a VipAddress since the last [`Self::finish`].
+    pub(crate) fn placed(&mut self, vip: IpAddr) {
+        if let Some(drain) = self.drains.get_mut(&vip) {
+            drain.unplaced_deadline = None;
+        }
+    }
+
     /// Takes a [`Notice::Released`], and returns whether a grace period ends sooner.
     pub(crate) fn released(&mut self, vip: IpAddr) -> bool {
         self.grace.shorten(vip, Instant::now())

@@ -54,6 +54,26 @@ async fn a_handover_lasts_as_long_as_its_connections() -> Result<()> {
 }
 
 #[tokio::test]
+async fn connections_of_an_earlier_holder_outlive_a_slow_move() -> Result<()> {
+    let mut app = Application::start("vipheld").await?;
+    app.move_to(&NODES[0])?;
+    app.connect()?;
+    app.move_to(&NODES[1])?;
+    let patch_finalizers = |operation: serde_json::Value| {
+        let patch = json!([operation]).to_string();
+        app.cluster.kubectl.ok(&["patch", "vipaddresses", "web-1", "web-2", "--type=json", "-p", &patch])
+    };
+    patch_finalizers(json!({"op": "add", "path": "/metadata/finalizers/0", "value": "example.com/delay"}))?;
+    app.drain_all_but(&NODES[2])?;
+    app.await_vips(&NODES[1], &[])?;
+    // Longer than an agent takes to notice that a VIP is deleted, and to end its connections.
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    patch_finalizers(json!({"op": "remove", "path": "/metadata/finalizers/0"}))?;
+    app.move_to(&NODES[2])?;
+    app.cluster.passed()
+}
+
+#[tokio::test]
 async fn connections_outlive_the_loss_of_their_address_and_those_of_a_dead_node_are_reset() -> Result<()> {
     let mut app = Application::start("vipreset").await?;
     app.move_to(&NODES[1])?;

@@ -81,6 +81,7 @@ impl Owner {
         match event {
             Event::Address { all, own } => {
                 self.record_former_holders(&all);
+                self.record_placed(&all);
                 let has_moved = self.end_lingering(&all);
                 let is_successor = self.index.placement(all);
                 let Some(change) = own else {

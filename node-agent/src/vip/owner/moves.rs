@@ -30,6 +30,16 @@ impl Owner {
         }
     }
 
+    /// Another node's VipAddress causes no pass. Two passes that each fall into a move must not conclude that the VIP had
+    /// none in between.
+    pub(super) fn record_placed(&mut self, change: &Change<Arc<VipPlacement>>) {
+        let seen = match change {
+            Change::Reset(all) => all.as_slice(),
+            Change::Apply(one) | Change::Delete(one) => std::slice::from_ref(one),
+        };
+        seen.iter().filter_map(|one| vips::address_of(one)).for_each(|vip| self.handover.placed(vip));
+    }
+
     /// Comes before the plan is compared with the kernel.
     pub(super) async fn prepare_handover(&mut self, facts: &Facts, plan: &mut Plan, observed: &Observed) {
         let exclusive = self.election.candidates().filter(|one| !one.is_anycast()).map(|one| {
@@ -47,8 +57,8 @@ impl Owner {
 
     /// Comes after the plan was applied and reported.
     pub(super) async fn finish_handover(&mut self, facts: &Facts, plan: &Plan, observed: &Observed) {
-        let placed = (self.is_online() && !self.handover.drains().is_empty())
-            .then(|| self.index.placements().all().filter_map(|one| vips::address_of(one)).collect());
+        let placed =
+            (self.is_online() && !self.handover.drains().is_empty()).then(|| self.index.placements().vips());
         let expired = self.handover.finish(facts, plan, observed, placed);
         if !expired.is_empty() {
             tracing::info!(vips = ?expired, "ending the remaining connections of VIPs that have left");
