@@ -153,8 +153,13 @@ impl Contests {
         self.former.contains_key(&address)
     }
 
+    /// The hardware address of that node, if it has told it.
+    pub(crate) fn former_holder(&self, address: IpAddr) -> Option<Mac> {
+        self.former.get(&address)?.0
+    }
+
     fn is_former(&self, address: IpAddr, mac: Mac) -> bool {
-        self.former.get(&address).is_some_and(|(former, _)| *former == Some(mac))
+        self.former_holder(address) == Some(mac)
     }
 
     /// After how long without an answer a host no longer has an address.

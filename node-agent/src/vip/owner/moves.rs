@@ -79,7 +79,10 @@ impl Owner {
                 let announces = !release.is_repeated
                     && vip.is_some_and(|one| self.memory.announced.remove(&one.vip.name).is_some());
                 let ends_conflict = self.memory.contests.released(release.place, release.mac);
-                self.handover.released(address) || ends_conflict || announces
+                // After two quick moves an earlier holder's release is still recent, while the last one may be silent.
+                let is_last =
+                    self.memory.contests.former_holder(address).is_none_or(|mac| mac == release.mac);
+                (is_last && self.handover.released(address)) || ends_conflict || announces
             }
             Notice::Drained(vip, released) => {
                 let has_ended = self.handover.drained(vip, released);
