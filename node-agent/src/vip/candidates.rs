@@ -114,6 +114,11 @@ impl Placements {
         self.all().chain(self.withdrawn.values()).filter_map(|one| vips::address_of(one)).collect()
     }
 
+    /// A VipAddress of a VIP, be it a withdrawn one.
+    pub(crate) fn of_vip(&self, vip: IpAddr) -> Option<&Arc<VipPlacement>> {
+        self.all().chain(self.withdrawn.values()).find(|one| vips::address_of(one) == Some(vip))
+    }
+
     /// Those that are not withdrawn.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<VipPlacement>> {
         self.live.values()

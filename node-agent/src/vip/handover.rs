@@ -39,8 +39,8 @@ use former_holders::Release;
 use forwarder::Held;
 use reporter::{Draining, Source};
 use ruleset::{Ruleset, TABLE};
-pub(crate) use timers::Drain;
 use timers::GracePeriods;
+pub(crate) use timers::{Drain, LastHolder};
 
 /// The capacity of the channel from the tasks.
 const NOTICES: usize = 256;
@@ -62,6 +62,8 @@ pub(crate) struct Handover {
     /// The VIPs on this node's interfaces. One that has to leave has no VipAddress any more.
     present: BTreeMap<IpAddr, Vip>,
     drains: BTreeMap<IpAddr, Drain>,
+    /// The VIPs that an earlier agent drained according to the kernel, each with its interface.
+    inherited: BTreeMap<IpAddr, String>,
     grace: GracePeriods,
     /// Whether an earlier agent was in a handover, and this one has yet to hear the reports.
     is_resuming: bool,
@@ -77,7 +79,7 @@ impl Handover {
         let namespace = Netns::current()?;
         let socket = Arc::new(BroadcastSocket::open(&namespace, report::ETHER_TYPE)?);
         let mut table = FrameForwarder::open(&namespace, TABLE)?;
-        let (dataplane, has_table) = Dataplane::open(&namespace)?;
+        let (dataplane, earlier_table) = Dataplane::open(&namespace)?;
         let (notify, notices) = mpsc::channel(NOTICES);
         let handover = Self {
             notices,
@@ -86,8 +88,9 @@ impl Handover {
             draining: watch::Sender::default(),
             present: vips.map(|vip| (vip.address(), vip)).collect(),
             drains: drains.map(|drain| (drain.vip.address(), drain)).collect(),
+            inherited: earlier_table.iter().flat_map(ruleset::draining).collect(),
             grace: GracePeriods::default(),
-            is_resuming: has_table || table.exists().unwrap_or(false),
+            is_resuming: earlier_table.is_some() || table.exists().unwrap_or(false),
             is_failing: false,
         };
         let tasks = [
@@ -97,14 +100,25 @@ impl Handover {
         Ok((handover, tasks))
     }
 
+    pub(crate) fn take_inherited(&mut self) -> BTreeMap<IpAddr, String> {
+        std::mem::take(&mut self.inherited)
+    }
+
+    /// Drains a VIP of an earlier agent. `listed` is what the API says of it, in case the saved state says nothing.
+    pub(crate) fn drain(&mut self, address: IpAddr, listed: Option<Vip>) {
+        if let Some(vip) = self.present.remove(&address).or(listed) {
+            self.drains.entry(address).or_insert_with(|| Drain::new(vip, SystemTime::now()));
+        }
+    }
+
     /// Begins the drains and grace periods that a plan needs, before it is applied. `exclusive` are the VIPs that one
-    /// node holds at a time, each with whether another node may have had it until now.
+    /// node holds at a time, each with the other node that may have had it until now.
     pub(crate) async fn prepare(
         &mut self,
         facts: &Facts,
         plan: &mut Plan,
         observed: &Observed,
-        exclusive: &BTreeMap<IpAddr, bool>,
+        exclusive: &BTreeMap<IpAddr, Option<LastHolder>>,
     ) {
         let [before, after] = [&observed.addresses, &plan.desired.addresses]
             .map(|addresses| addresses.keys().map(|key| key.address.addr()).collect::<BTreeSet<_>>());
@@ -116,16 +130,18 @@ impl Handover {
         held.macs.extend(facts.interfaces.values().filter_map(|interface| interface.mac));
         for vip in facts.vips.iter().filter(|vip| plan.accepts(&vip.name) && after.contains(&vip.address())) {
             let address = vip.address();
-            let Some((&has_moved, interface)) =
+            let Some((&last_holder, interface)) =
                 exclusive.get(&address).zip(facts.interfaces.get(&vip.interface))
             else {
                 continue;
             };
-            let arrives = !before.contains(&address) && (has_moved || self.drains.contains_key(&address));
-            // While two nodes have the address, each may get segments of the other's connections.
-            let is_claimed = matches!(facts.contested.get(&vip.name), Some(Contest::Claimed(_)));
-            if arrives || is_claimed || self.is_resuming {
-                self.grace.begin(address, Instant::now());
+            let arrives =
+                !before.contains(&address) && (last_holder.is_some() || self.drains.contains_key(&address));
+            if let Some(Contest::Claimed(other)) = facts.contested.get(&vip.name) {
+                // While two nodes have the address, each may get segments of the other's connections.
+                self.grace.begin(address, LastHolder::Known(*other), Instant::now());
+            } else if arrives || self.is_resuming {
+                self.grace.begin(address, last_holder.unwrap_or(LastHolder::Unknown), Instant::now());
             }
             held.vips.insert((interface.index, address), vip.interface.clone());
             self.present.insert(address, vip.clone());
@@ -184,8 +200,8 @@ impl Handover {
     }
 
     /// Takes a [`Notice::Released`], and returns whether a grace period ends sooner.
-    pub(crate) fn released(&mut self, vip: IpAddr) -> bool {
-        self.grace.shorten(vip, Instant::now())
+    pub(crate) fn released(&mut self, release: Release) -> bool {
+        self.grace.shorten(release, Instant::now())
     }
 
     /// Takes a [`Notice::Drained`], and returns whether it ends a drain.

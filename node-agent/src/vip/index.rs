@@ -158,6 +158,15 @@ impl Index {
         self.placements.candidates(&self.node, own, addresses_of, is_shared, networks)
     }
 
+    /// A VIP of any node as it would be on `interface` of this one, unless several nodes hold it at a time.
+    pub(crate) fn exclusive_vip(&self, address: IpAddr, interface: String) -> Option<Vip> {
+        let placement = self.placements.of_vip(address)?;
+        let network = self.spec(&placement.spec.network);
+        let vip = vips::with_own_gateway(vips::read(placement).ok()?, network);
+        let bgp = network.and_then(|network| network.bgp.as_ref()).filter(|_| vip.is_routed());
+        (!bgp.is_some_and(|bgp| bgp.is_anycast(vip.egress))).then_some(Vip { interface, ..vip })
+    }
+
     /// The VipAddresses that name this node as a successor, and then its own.
     fn standby_and_own(&self) -> impl Iterator<Item = &VipAddress> {
         self.placements.of_successor(&self.node).chain(self.addresses().map(|(_, address)| address))

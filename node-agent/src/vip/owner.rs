@@ -14,6 +14,7 @@ mod moves;
 mod offline;
 mod pass;
 mod report;
+mod resume;
 mod survey;
 
 pub(crate) use events::Event;
@@ -197,15 +198,17 @@ pub(crate) struct Memory {
     survey: survey::Survey,
     /// The number of consecutive failed passes.
     failed: u32,
+    inherited: resume::Inherited,
 }
 
 impl Memory {
-    /// The first deadline of conflicts and failed patches after the start of a pass. It may be over at the end of that
-    /// pass, which may have looked too early to act on it.
+    /// The first deadline of conflicts, failed patches and an outdated file after the start of a pass. It may be over at
+    /// the end of that pass, which may have looked too early to act on it.
     fn deadline(&self, started: Instant) -> Option<Instant> {
         // A patch whose pause was over is under way, and its result causes a pass.
         let patch = self.unpatched.wait(started.into_std()).filter(|wait| !wait.is_zero());
-        self.contests.next(started).into_iter().chain(patch.map(|wait| started + wait)).min()
+        let outdated = self.inherited.outdated_until.filter(|until| *until > started);
+        [self.contests.next(started), patch.map(|wait| started + wait), outdated].into_iter().flatten().min()
     }
 }
 
@@ -217,6 +220,7 @@ impl Owner {
         mut events: mpsc::Receiver<Event>,
         shutdown: CancellationToken,
     ) {
+        self.read_inherited().await;
         let mut full = tokio::time::interval(FULL_PASS);
         full.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut tunnels = tokio::time::interval(LOOK_AT_TUNNELS);

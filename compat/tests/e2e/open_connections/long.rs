@@ -73,6 +73,46 @@ async fn connections_of_an_earlier_holder_outlive_a_slow_move() -> Result<()> {
     app.cluster.passed()
 }
 
+/// The agent of the second node is killed as if before it had saved a move, or with a damaged file.
+#[tokio::test]
+async fn connections_outlive_a_restart_with_outdated_saved_state() -> Result<()> {
+    let (mut app, [first, second, third]) = (Application::start("vipstale").await?, &NODES);
+    let file = app.cluster.lab.state_dir(second).join("last-known.json");
+    let saved = |has_vips: bool| {
+        eventually("the saved state", || {
+            let text = std::fs::read_to_string(&file)?;
+            ensure!(VIPS.iter().all(|vip| text.contains(&format!("{vip}/")) == has_vips), "{text}");
+            Ok(text)
+        })
+    };
+    app.move_to(first)?;
+    app.connect()?;
+    let without_vips = saved(false)?;
+    app.move_to(second)?;
+    let with_vips = saved(true)?;
+    // The content of the file, and where the VIPs are before the kill and after the restart.
+    let restarts = [
+        (&without_vips[..], second, second),
+        (&without_vips, second, third),
+        ("", second, third),
+        (&with_vips, third, third),
+        (&without_vips, third, third),
+        ("", third, third),
+    ];
+    for (number, (content, before, after)) in restarts.into_iter().enumerate() {
+        app.move_to(second)?;
+        app.connect()?;
+        app.move_to(before)?;
+        app.cluster.lab.kill(Role::Agent, second)?;
+        std::fs::write(&file, content)?;
+        app.drain_all_but(after)?;
+        app.cluster.lab.revive().await?;
+        app.cluster.await_agent(second)?;
+        app.move_to(after).with_context(|| format!("restart {number}"))?;
+    }
+    app.cluster.passed()
+}
+
 #[tokio::test]
 async fn connections_outlive_the_loss_of_their_address_and_those_of_a_dead_node_are_reset() -> Result<()> {
     let mut app = Application::start("vipreset").await?;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
 use litek8s_kernel::{CachedTable, DRAIN_PROTOCOL, Netns, PolicyRouting, TableWriter};
+use litek8s_nft::Table;
 
 use super::ruleset::{Ruleset, TABLE};
 
@@ -15,13 +16,13 @@ pub(super) struct Dataplane {
 }
 
 impl Dataplane {
-    /// Also returns whether an earlier agent has left its table.
-    pub(super) fn open(namespace: &Netns) -> anyhow::Result<(Self, bool)> {
+    /// Also returns the table that an earlier agent has left.
+    pub(super) fn open(namespace: &Netns) -> anyhow::Result<(Self, Option<Table>)> {
         let mut writer = TableWriter::open(namespace, TABLE)?;
-        let exists = writer.read().is_ok_and(|table| table.is_some());
+        let earlier = writer.read().ok().flatten();
         // No route leads into a VXLAN link.
         let routing = PolicyRouting::open(namespace, DRAIN_PROTOCOL, "")?;
-        Ok((Self { table: Arc::new(Mutex::new(CachedTable::new(writer))), routing, written: None }, exists))
+        Ok((Self { table: Arc::new(Mutex::new(CachedTable::new(writer))), routing, written: None }, earlier))
     }
 
     /// Writes only what differs from the last time, because a VIP is waiting. Routes come before the marks that need them.

@@ -16,6 +16,7 @@ use litek8s_plan::{Facts, Interface, RouteKey, Vip, free_mark, merged, normalise
 
 /// The name of this table in family `inet`, and of the forwarder's in family `netdev`.
 pub(super) const TABLE: &str = "netwrangler-handover";
+const DRAINING_SET: &str = "draining";
 const FIRST_ROUTE_TABLE: u32 = 0x4c39_0001;
 const MAIN_TABLE: u32 = 254;
 /// In the main table, every route of the host comes first.
@@ -108,6 +109,15 @@ pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], i
     Ruleset { table: Some(table), ..ruleset }
 }
 
+/// The VIPs that a table drains, each with its interface.
+pub(super) fn draining(table: &Table) -> impl Iterator<Item = (IpAddr, String)> {
+    let sets = Family::ALL.into_iter().filter_map(|family| table.sets.get(&name(DRAINING_SET, family)));
+    sets.flat_map(|set| set.elements.keys()).filter_map(|key| {
+        let [Datum::Interface(interface), Datum::Addresses(vip, _)] = key[..] else { return None };
+        Some((vip, interface.to_string()))
+    })
+}
+
 /// Drops the segments that belong to no connection here, since they may belong to another node's. A former holder still
 /// accepts a SYN: its client has not heard of the move yet.
 fn filter_arrivals(table: &mut Table, draining: &[&Vip], in_grace: &[&Vip]) {
@@ -117,14 +127,15 @@ fn filter_arrivals(table: &mut Table, draining: &[&Vip], in_grace: &[&Vip]) {
         (Statement::from(Verdict::Goto(ONLY_SYN_CHAIN.to_owned())), Vec::new());
     for family in Family::ALL {
         let key = [Selector::InputInterface, Selector::Destination(family)];
-        let [is_draining, is_in_grace] = [("draining", draining), ("grace", in_grace)].map(|(stem, vips)| {
-            let mut set = Set::new(key.map(Selector::field));
-            for vip in vips.iter().filter(|vip| vip.family() == family) {
-                set.insert([Datum::interface(&vip.interface), vip.address().into()]);
-            }
-            table.sets.insert(name(stem, family), set);
-            Match::member(key, name(stem, family))
-        });
+        let [is_draining, is_in_grace] =
+            [(DRAINING_SET, draining), ("grace", in_grace)].map(|(stem, vips)| {
+                let mut set = Set::new(key.map(Selector::field));
+                for vip in vips.iter().filter(|vip| vip.family() == family) {
+                    set.insert([Datum::interface(&vip.interface), vip.address().into()]);
+                }
+                table.sets.insert(name(stem, family), set);
+                Match::member(key, name(stem, family))
+            });
         // Routed on, it would return to the holder.
         untranslated.push(Rule::new([is_draining.clone()], [Verdict::Drop.into()]));
         rules.push(Rule::new([is_draining.clone(), Match::protocol(protocol::TCP)], [only_syn.clone()]));

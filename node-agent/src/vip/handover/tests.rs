@@ -94,14 +94,31 @@ fn a_flood_of_reports_is_bounded_and_displaces_nobody() {
 #[test]
 fn a_grace_period_ends_soon_after_a_report_and_never_during_a_pause() {
     let (mut grace, now) = (GracePeriods::default(), Instant::now());
-    grace.begin(VIP, now);
+    let release = Release { place: (2, VIP), mac: A, is_repeated: true };
+    grace.begin(VIP, LastHolder::Known(A), now);
     assert_eq!(grace.deadline(), Some(now + GRACE_PERIOD));
-    assert!(grace.shorten(VIP, now) && !grace.shorten(VIP, now + Duration::from_secs(1)));
+    assert!(grace.shorten(release, now) && !grace.shorten(release, now + Duration::from_secs(1)));
     let resumed = now + Duration::from_secs(60);
     grace.expire(|_| true, resumed);
     assert_eq!(grace.deadline(), Some(resumed + REPORT_TIMEOUT));
     grace.expire(|_| true, resumed + REPORT_TIMEOUT);
     assert_eq!(grace.deadline(), None);
+}
+
+#[test]
+fn an_earlier_holders_release_ends_no_grace_period() {
+    for last_holder in [LastHolder::Known(B), LastHolder::Unknown] {
+        let (mut holders, mut grace, now) =
+            (FormerHolders::default(), GracePeriods::default(), Instant::now());
+        let mut release =
+            |from, sequence| deliver(&mut holders, from, &encode(VIP, true, sequence, &BTreeSet::new()))[0];
+        // The VIP goes from A to B, which falls silent at once.
+        assert!(!grace.shorten(release(A, 1), now));
+        grace.begin(VIP, last_holder, now);
+        assert!(!grace.shorten(release(A, 2), now), "{last_holder:?}");
+        assert_eq!(grace.deadline(), Some(now + GRACE_PERIOD));
+        assert!(grace.shorten(release(B, 1), now), "{last_holder:?}");
+    }
 }
 
 #[test]
@@ -124,6 +141,8 @@ fn the_vips_of_a_network_drain_with_one_mark_that_no_vip_has() {
     let facts = Facts { mask: 0x70, interfaces: [("eth1".to_owned(), interface)].into(), ..Facts::default() };
     let vips = [&vip("203.0.113.10/24"), &vip("203.0.113.11/24")];
     let ruleset = ruleset::compile(&facts, &[0x10, 0x70].into(), &vips, &[]);
+    let draining = Vec::from_iter(ruleset::draining(ruleset.table.as_ref().unwrap()));
+    assert_eq!(draining, vips.map(|vip| (vip.address(), "eth1".to_owned())));
     assert_eq!(Vec::from_iter(ruleset.marks.into_values()), [0x60, 0x60]);
     let routes = ruleset.routing.routes.keys().map(|key| format!("{:x} {}", key.table, key.destination));
     assert_eq!(

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use litek8s_plan::Vip;
+use litek8s_plan::{Mac, Vip};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::former_holders::Release;
 use super::report::REPORT_INTERVAL;
 
 /// How long connections outlive the move of their VIP.
@@ -46,28 +47,46 @@ impl Drain {
     }
 }
 
+/// The node that had a VIP just before this one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastHolder {
+    Known(Mac),
+    Unknown,
+}
+
+impl LastHolder {
+    /// After two quick moves an earlier holder still repeats its release, while the last one may be silent.
+    fn is_sender_of(self, release: Release) -> bool {
+        match self {
+            Self::Known(mac) => mac == release.mac,
+            Self::Unknown => !release.is_repeated,
+        }
+    }
+}
+
 /// The VIPs whose unknown segments are dropped instead of reset, each with the end of that.
 #[derive(Debug, Default)]
-pub(super) struct GracePeriods(BTreeMap<IpAddr, Instant>);
+pub(super) struct GracePeriods(BTreeMap<IpAddr, (Instant, LastHolder)>);
 
 impl GracePeriods {
-    pub(super) fn begin(&mut self, vip: IpAddr, now: Instant) {
-        self.0.insert(vip, now + GRACE_PERIOD);
+    pub(super) fn begin(&mut self, vip: IpAddr, last_holder: LastHolder, now: Instant) {
+        self.0.insert(vip, (now + GRACE_PERIOD, last_holder));
     }
 
-    /// Records that the last holder has reported, so that only earlier ones may be missing. Returns whether the period
-    /// has become shorter.
-    pub(super) fn shorten(&mut self, vip: IpAddr, now: Instant) -> bool {
-        let Some(deadline) = self.0.get_mut(&vip).filter(|deadline| **deadline > now + REPORT_TIMEOUT) else {
-            return false;
-        };
-        *deadline = now + REPORT_TIMEOUT;
-        true
+    /// Records a release. After that of the last holder, only earlier ones may be missing. Returns whether the period has
+    /// become shorter.
+    pub(super) fn shorten(&mut self, release: Release, now: Instant) -> bool {
+        let Some((deadline, last_holder)) = self.0.get_mut(&release.place.1) else { return false };
+        let is_shorter = last_holder.is_sender_of(release) && now + REPORT_TIMEOUT < *deadline;
+        if is_shorter {
+            *deadline = now + REPORT_TIMEOUT;
+        }
+        is_shorter
     }
 
     /// Ends the periods that are over, and those of VIPs that have left.
     pub(super) fn expire(&mut self, is_here: impl Fn(&IpAddr) -> bool, now: Instant) {
-        self.0.retain(|vip, deadline| is_here(vip) && !is_over(deadline, now));
+        self.0.retain(|vip, (deadline, _)| is_here(vip) && !is_over(deadline, now));
     }
 
     pub(super) fn vips(&self) -> impl Iterator<Item = &IpAddr> {
@@ -75,7 +94,7 @@ impl GracePeriods {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.0.values().min().copied()
+        self.0.values().map(|(deadline, _)| *deadline).min()
     }
 }
 

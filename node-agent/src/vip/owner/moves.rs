@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::Owner;
 use crate::change::Change;
-use crate::vip::handover::Notice;
+use crate::vip::handover::{LastHolder, Notice};
 use crate::vip::vips;
 
 impl Owner {
@@ -42,11 +42,19 @@ impl Owner {
 
     /// Comes before the plan is compared with the kernel.
     pub(super) async fn prepare_handover(&mut self, facts: &Facts, plan: &mut Plan, observed: &Observed) {
+        self.drain_inherited(plan);
         let exclusive = self.election.candidates().filter(|one| !one.is_anycast()).map(|one| {
-            let (address, is_elected) = (one.vip.address(), one.is_shared && !self.is_online());
-            (address, is_elected || self.memory.contests.has_moved(address))
+            let (address, contests) = (one.vip.address(), &self.memory.contests);
+            let last_holder = if one.is_shared && !self.is_online() {
+                // The VIP may have moved since the API last named its node.
+                Some(LastHolder::Unknown)
+            } else {
+                let known = contests.former_holder(address).map(LastHolder::Known);
+                contests.has_moved(address).then(|| known.unwrap_or(LastHolder::Unknown))
+            };
+            (address, last_holder)
         });
-        let exclusive: BTreeMap<IpAddr, bool> = exclusive.collect();
+        let exclusive: BTreeMap<IpAddr, Option<LastHolder>> = exclusive.collect();
         self.handover.prepare(facts, plan, observed, &exclusive).await;
     }
 
@@ -79,10 +87,7 @@ impl Owner {
                 let announces = !release.is_repeated
                     && vip.is_some_and(|one| self.memory.announced.remove(&one.vip.name).is_some());
                 let ends_conflict = self.memory.contests.released(release.place, release.mac);
-                // After two quick moves an earlier holder's release is still recent, while the last one may be silent.
-                let is_last =
-                    self.memory.contests.former_holder(address).is_none_or(|mac| mac == release.mac);
-                (is_last && self.handover.released(address)) || ends_conflict || announces
+                self.handover.released(release) || ends_conflict || announces
             }
             Notice::Drained(vip, released) => {
                 let has_ended = self.handover.drained(vip, released);

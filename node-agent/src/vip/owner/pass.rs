@@ -302,13 +302,16 @@ impl Owner {
     }
 
     /// The facts in force: from the API objects, or until those are known from the last known state. `None` when there
-    /// is neither.
+    /// is neither, and at first when that state is outdated.
     fn in_force(&self) -> Option<(Saved, BTreeMap<String, Unusable>)> {
         if self.index.synced() {
             let (facts, unusable) = self.index.facts();
             let gateway_nodes = self.index.gateway_nodes();
             let is_default_balancer = Some(self.index.is_default_balancer());
             return Some((Saved { facts, gateway_nodes, is_default_balancer, ..Saved::default() }, unusable));
+        }
+        if self.memory.inherited.outdated_until.is_some_and(|until| Instant::now() < until) {
+            return None;
         }
         let mut last = self.last.clone()?;
         last.facts.guarded.extend(self.index.guarded(last.is_default_balancer.unwrap_or(true)));
