@@ -303,7 +303,9 @@ impl Kubelet {
 pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     let state_dir = std::path::absolute(state_dir)?;
     litek8s_runtime::cleanup(&state_dir).context("failed to end the pods")?;
-    if let Some(root) = Root::load(&state_dir)? {
+    // A damaged file that nothing replaces is an error: the pods' mounts in the root would stay.
+    let root = Root::last_used(&state_dir)?.map_or_else(|| Root::load(&state_dir), |root| Ok(Some(root)))?;
+    if let Some(root) = root {
         root.remove(&state_dir)?;
     }
     disk::absent(litek8s_devices::remove_checkpoint(&state_dir))?;

@@ -65,7 +65,23 @@ pub(crate) struct Root {
 }
 
 impl Root {
-    /// The root that was last used with this state directory.
+    /// The root that was last used with this state directory. Without a usable file, the records of CSI volumes name it.
+    pub(crate) fn last_used(state_dir: &Path) -> anyhow::Result<Option<Self>> {
+        let saved = match Self::load(state_dir) {
+            Err(error) if error.is::<LoadError>() => {
+                tracing::warn!(%error, "failed to load {FILE}, continuing without it");
+                None
+            }
+            loaded => loaded?,
+        };
+        Ok(saved.or_else(|| litek8s_csi::root_of_volumes(state_dir).map(Self::new)))
+    }
+
+    fn new(path: PathBuf) -> Self {
+        Self { version: VERSION, path, ..Self::default() }
+    }
+
+    /// The content of the file.
     pub(crate) fn load(state_dir: &Path) -> anyhow::Result<Option<Self>> {
         let file = Checkpoint::new(state_dir, FILE);
         match file.load::<Self>()? {
@@ -85,14 +101,7 @@ impl Root {
             path.canonicalize().ok() != Some(state_dir.canonicalize()?),
             "it is the agent's state directory"
         );
-        let mut saved = match Self::load(state_dir) {
-            // The file tells the cleanup what is ours. No volume depends on it.
-            Err(error) if error.is::<LoadError>() => {
-                tracing::warn!(%error, "failed to load {FILE}, replacing it");
-                None
-            }
-            loaded => loaded?,
-        };
+        let mut saved = Self::last_used(state_dir)?;
         if let Some(former) = saved.take_if(|saved| saved.path != path) {
             if litek8s_csi::has_volumes(state_dir) {
                 tracing::warn!(
@@ -103,8 +112,7 @@ impl Root {
             }
             former.remove(state_dir)?;
         }
-        let new = || Self { version: VERSION, path: path.to_owned(), ..Self::default() };
-        let mut root = saved.unwrap_or_else(new);
+        let mut root = saved.unwrap_or_else(|| Self::new(path.to_owned()));
         let directories = SOCKET_DIRS.iter().chain(&[PODS]).map(|name| path.join(name));
         for missing in [path.to_owned()].into_iter().chain(directories).filter(|one| !one.exists()) {
             let created = DirBuilder::new().recursive(true).mode(0o750).create(&missing);

@@ -1,7 +1,7 @@
 //! Removes a node's CSI mounts without their drivers, which have ended with all other pods. No data is deleted.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use litek8s_volume::mount::unmount_all;
 
@@ -14,6 +14,13 @@ use crate::{disk, volume_data};
 pub fn has_volumes(state_dir: &Path) -> bool {
     let (records, damaged) = Store::new(state_dir).load();
     !records.is_empty() || !damaged.is_empty()
+}
+
+/// The kubelet's root directory in which the recorded volumes may be mounted. Blocks.
+pub fn root_of_volumes(state_dir: &Path) -> Option<PathBuf> {
+    let (records, _) = Store::new(state_dir).load();
+    let (path, mount) = records.iter().flat_map(|record| &record.mounts).next()?;
+    Some(Root::of(path, mount.block && mount.pod_uid.is_some())?.0)
 }
 
 /// Unmounts all recorded volumes, and removes their empty directories and the records. For `--cleanup`. Blocks.

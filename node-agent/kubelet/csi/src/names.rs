@@ -44,6 +44,12 @@ pub(crate) fn check_file_name(name: &str) -> Result<(), String> {
 pub(crate) struct Root(pub(crate) PathBuf);
 
 impl Root {
+    /// The inverse of [`Self::staging`] and [`Self::target`].
+    pub(crate) fn of(path: &Path, is_block_target: bool) -> Option<Self> {
+        let depth = if is_block_target { 7 } else { 6 };
+        path.ancestors().nth(depth).map(|root| Self(root.to_owned()))
+    }
+
     pub(crate) fn staging(&self, id: &VolumeId, name: &str, block: bool) -> PathBuf {
         self.0.join(PLUGIN).join(match block {
             true => format!("volumeDevices/staging/{name}"),
@@ -68,5 +74,20 @@ impl Root {
         let pod = self.0.join("pods").join(pod_uid);
         let inner = [POD_MOUNTS, POD_DEVICES].into_iter().flat_map(|path| Path::new(path).ancestors());
         inner.map(|path| pod.join(path)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_path_of_a_volume_names_its_root() {
+        let (root, id) =
+            (Root("/data/pods".into()), VolumeId { driver: "disk".into(), handle: "a/b".into() });
+        for block in [false, true] {
+            assert_eq!(Root::of(&root.staging(&id, "pv", block), false).unwrap().0, root.0);
+            assert_eq!(Root::of(&root.target("uid", "pv", block), block).unwrap().0, root.0);
+        }
     }
 }

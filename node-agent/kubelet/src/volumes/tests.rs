@@ -441,6 +441,29 @@ fn a_damaged_record_of_the_root_is_replaced_and_that_of_a_later_release_is_kept(
 }
 
 #[test]
+fn without_a_record_of_the_root_csi_volumes_keep_it_and_go_with_the_cleanup() {
+    isolated(async |state| {
+        let (old, file) = (state.join("old"), state.join("kubelet-root.json"));
+        let target = old.join("pods/uid-1/volumes/kubernetes.io~csi/pvc-1/mount");
+        let record = include_str!("../../../../compat/releases/csi-volume.json");
+        for is_damaged in [true, false] {
+            let lose_file = || if is_damaged { fs::write(&file, "") } else { fs::remove_file(&file) };
+            fs::create_dir_all(state.join("csi")).unwrap();
+            fs::write(state.join("csi/1.json"), record.replace(crate::root::DEFAULT, old.to_str().unwrap()))
+                .unwrap();
+            Root::open(state, &old).unwrap().save(state).unwrap();
+            fs::create_dir_all(&target).unwrap();
+            litek8s_volume::mount::tmpfs(&target, None, 0o700, None).unwrap();
+
+            lose_file().unwrap();
+            assert_eq!(Root::open(state, &state.join("new")).unwrap().path, old);
+            crate::cleanup(state).unwrap();
+            assert!(!target.exists() && !state.join("csi").exists());
+        }
+    });
+}
+
+#[test]
 fn the_root_is_used_on_a_full_disk_and_recorded_when_there_is_room() {
     isolated(async |directory| {
         let (state, root) = (directory.join("state"), directory.join("root"));
