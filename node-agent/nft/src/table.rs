@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Rule, Set};
+use crate::{Datum, Field, Rule, Set};
 
 /// A table with its contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,9 +16,22 @@ pub struct Table {
 }
 
 impl Table {
+    /// The set whose only element is that of [`Self::with_revision`]. No rule reads it.
+    pub const REVISION: &str = "revision";
+
     /// An empty table.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), sets: BTreeMap::new(), chains: BTreeMap::new() }
+    }
+
+    /// Records a digest of the inputs from which the table is made. It is written with the rules, so the next agent can
+    /// tell whether its checkpoint is as new as they are.
+    #[must_use]
+    pub fn with_revision(mut self, revision: u32) -> Self {
+        let mut set = Set::new([Field::Mark]);
+        set.insert([Datum::Mark(revision)]);
+        self.sets.insert(Self::REVISION.to_owned(), set);
+        self
     }
 }
 

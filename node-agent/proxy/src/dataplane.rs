@@ -12,7 +12,7 @@ use crate::index::{Index, Input};
 use crate::inputs::ServiceKey;
 use crate::metrics::ProxyMetrics;
 use crate::ranking::Target;
-use crate::ruleset::{Conflict, REVISION, Ruleset, TABLE, exempt_servers};
+use crate::ruleset::{Conflict, Ruleset, TABLE, exempt_servers};
 use crate::topology::Topology;
 
 /// Without it a segment outside the TCP window is not translated back, and the client's reset ends the connection
@@ -79,8 +79,7 @@ impl Dataplane {
 
     /// Whether a checkpoint of this revision would undo nothing: there is no table, or one of the same objects.
     pub(crate) fn may_restore(&mut self, revision: u32) -> Result<bool, KernelError> {
-        let is_same = self.writer.elements(REVISION)?.contains_key([Datum::Mark(revision)].as_slice());
-        Ok(is_same || self.writer.read()?.is_none())
+        Ok(self.writer.revision()? == Some(revision) || self.writer.read()?.is_none())
     }
 
     /// Keeps the previous agent's table from standing between this node and its servers, while none answers.

@@ -23,7 +23,7 @@ use crate::topology::Kubelets;
 use entry::Entry;
 pub(crate) use inherited::exempt_servers;
 pub use layout::DNAT_PRIORITIES;
-pub(crate) use layout::{REVISION, TABLE};
+pub(crate) use layout::TABLE;
 
 /// A Service that does not get one of its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]

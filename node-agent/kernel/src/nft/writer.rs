@@ -123,6 +123,15 @@ impl TableWriter {
         Ok(self.read_set(set)?.map(|(_, elements)| elements).unwrap_or_default())
     }
 
+    /// Reads what [`Table::with_revision`] has recorded, if anything.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn revision(&mut self) -> Result<Option<u32>, KernelError> {
+        let key = self.elements(Table::REVISION)?.into_keys().next().unwrap_or_default();
+        Ok(if let [Datum::Mark(revision)] = key[..] { Some(revision) } else { None })
+    }
+
     /// Deletes the elements of a dynamic set that `stale` selects, and returns how many these were.
     ///
     /// # Errors

@@ -19,8 +19,6 @@ use crate::tunnel::LINK;
 
 /// The table's name, in family `inet`.
 pub(crate) const TABLE: &str = "litek8s-services";
-/// The set whose only element is the revision of the table. No rule reads it.
-pub(crate) const REVISION: &str = "revision";
 pub(super) const REFUSE: &str = "refuse";
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 pub(super) const DETACHED_PODS: &str = "detached-pods";
@@ -157,8 +155,7 @@ pub(super) fn skeleton(
     pod_networks: &[IpNet],
     revision: u32,
 ) -> Table {
-    let mut table = Table::new(TABLE);
-    table.sets.entry(REVISION.to_owned()).or_insert(Set::new([Field::Mark])).insert([Datum::Mark(revision)]);
+    let mut table = Table::new(TABLE).with_revision(revision);
     let reset = Rule::new([Match::protocol(protocol::TCP)], [Statement::Reject(Reject::TcpReset)]);
     let unreachable = Rule::always(Statement::Reject(Reject::PortUnreachable));
     // A rejection needs the packet's route. Until it is routed, one from a tunnel has metadata in that place.
