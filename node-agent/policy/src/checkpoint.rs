@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::compile::digest;
 use crate::orphans::checkpoint::OrphanCheckpoint;
 
 const FILE: &str = "network-policy.json";
@@ -96,6 +97,14 @@ impl Checkpoints {
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.rules.remove().and(self.gateways.remove()).and(self.orphans.save(Vec::new()))
     }
+}
+
+/// What the kernel's table records of the rules: the policies, and which of the node's pods they name. Each change of
+/// that is saved at once.
+pub(crate) fn revision(rules: &NodeRules) -> u32 {
+    let sets = rules.sets.iter().filter(|(_, set)| !set.pods.is_empty()).map(|(id, set)| (id, &set.pods));
+    let json = serde_json::to_string(&(&rules.policies, Vec::from_iter(sets))).unwrap_or_default();
+    u32::try_from(digest([json]).0 >> u32::BITS).unwrap_or_default()
 }
 
 /// The digest of the policies and of the node's own pods.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use litek8s_kernel::{CachedTable, Counters, KernelError, Netns, PortGuard, TableWatch, TableWriter};
-use litek8s_nft::Table;
+use litek8s_nft::{Change, Table};
 
 use crate::compile::TABLE;
 
@@ -22,9 +22,16 @@ impl Dataplane {
         Ok(Self { table: CachedTable::new(writer), guard: PortGuard::open(netns, TABLE)? })
     }
 
-    /// Makes the kernel's table `desired`, and returns whether that changed anything.
+    /// Makes the kernel's table `desired`, and returns whether that changed more than its revision.
     pub(crate) fn write(&mut self, desired: Option<Table>) -> Result<bool, KernelError> {
-        Ok(!self.table.write(desired)?.is_empty())
+        Ok(!self.table.write(desired)?.iter().all(|change| {
+            matches!(change, Change::AddElements(set, ..) | Change::DeleteElements(set, ..) if set == Table::REVISION)
+        }))
+    }
+
+    /// `None` without a table, and for that of an earlier release.
+    pub(crate) fn revision(&mut self) -> Result<Option<u32>, KernelError> {
+        self.table.writer.revision()
     }
 
     /// Makes the next writes read the tables, after another program has changed one.

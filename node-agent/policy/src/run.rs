@@ -107,12 +107,13 @@ impl Enforcer {
         let netns = Arc::new(Netns::current()?);
         let mut dataplane = Dataplane::open(&netns)?;
         let has_table = dataplane.counters().is_ok_and(|chains| !chains.is_empty());
+        let revision = dataplane.revision().unwrap_or_default();
         let dataplane = Arc::new(Mutex::new(dataplane));
         let packets = PacketCounters { dataplane: dataplane.clone(), applied: applied.subscribe() };
         let metrics = PolicyMetrics::new(&metrics, packets);
         let mut checkpoints = Checkpoints::new(&state_dir);
         checkpoints.rules = checkpoints.rules.expiring_after(max_downtime);
-        let (saved, damage) = Saved::load(&checkpoints, has_table);
+        let (saved, damage) = Saved::load(&checkpoints, has_table, revision);
         let observed = applied.subscribe();
         client.diagnostics().register(move || diagnose(&observed.borrow(), &damage));
         let log = PacketLog::open(&netns, LOG_GROUP)

@@ -9,6 +9,7 @@ use litek8s_kernel::KernelError;
 use tokio::sync::watch;
 
 use crate::attachment::{Attachment, ports};
+use crate::checkpoint::revision;
 use crate::compile::{DropSites, compile};
 use crate::dataplane::Dataplane;
 use crate::gate::Attachments;
@@ -56,7 +57,8 @@ pub(super) fn reconcile(
     let view = Arc::new(View::new(with_orphans(rules.clone(), &inputs.orphans), &inputs.attachments));
     let ruleset = compile(&view, inputs.logs);
     views.send_replace(view);
-    let written = if inputs.is_adopted { Ok(false) } else { dataplane.write(ruleset.table) };
+    let table = ruleset.table.map(|table| table.with_revision(revision(rules)));
+    let written = if inputs.is_adopted { Ok(false) } else { dataplane.write(table) };
     Outcome { guarded, written, sites: ruleset.sites }
 }
 

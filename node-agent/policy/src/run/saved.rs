@@ -1,9 +1,9 @@
-//! What an earlier agent has left. A damaged file never counts as an empty one while a pod may depend on it.
+//! What an earlier agent has left. A damaged or outdated file is not used while a pod may depend on what it lacks.
 
 use litek8s_client::diagnostics::{Entry, Kind};
 use litek8s_crds::policy::NodeRules;
 
-use crate::checkpoint::Checkpoints;
+use crate::checkpoint::{Checkpoints, revision};
 use crate::orphans::Unlisted;
 
 pub(super) struct Saved {
@@ -16,11 +16,20 @@ pub(super) struct Saved {
 }
 
 impl Saved {
-    /// Also returns an entry for each damaged file that makes pods wait.
-    pub(super) fn load(checkpoints: &Checkpoints, has_table: bool) -> (Self, Vec<Entry>) {
+    /// `in_force` is the revision of the kernel's table. Also returns an entry for each file that makes pods wait.
+    pub(super) fn load(
+        checkpoints: &Checkpoints,
+        has_table: bool,
+        in_force: Option<u32>,
+    ) -> (Self, Vec<Entry>) {
         let mut damage = Vec::new();
-        let mut rules = checkpoints.load().unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to read the saved network policies; no pod starts until they are listed");
+        let current = checkpoints.load().and_then(|rules| {
+            let is_current = rules.as_ref().zip(in_force).is_none_or(|(rules, it)| revision(rules) == it);
+            anyhow::ensure!(is_current, "they are not those that are in force");
+            Ok(rules)
+        });
+        let mut rules = current.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to load the saved network policies; no pod starts until they are listed");
             damage.push(Entry::failed(Kind::Checkpoint, checkpoints.rules.path().display(), error));
             None
         });

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::flow;
 use super::network::{Network, TIMEOUT};
 use super::probe::Prober;
-use crate::checkpoint::Checkpoints;
+use crate::checkpoint::{Checkpoints, Objects};
 use crate::fixtures::{PODS, attachment, policy, spec};
 use crate::{Config, Enforcer, Gate};
 
@@ -206,6 +206,57 @@ fn an_orphan_stays_closed_when_the_saved_state_is_damaged() {
         runtime.block_on(scenario(&["orphaned-pods.json"]));
         runtime.block_on(scenario(&["network-policy.json"]));
         runtime.block_on(scenario(&["network-policy.json", "orphaned-pods.json"]));
+        Ok(())
+    });
+}
+
+#[test]
+fn saved_rules_that_are_older_than_the_table_open_no_pod() {
+    let (network, mut prober) = (Network::new(false), Prober::default());
+    let mut scenario = async || {
+        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+        api.has_part.send_replace(true);
+        let agent = Agent::start(directory.path(), &api);
+        until("the first rules", || agent.is_in_sync()).await;
+        agent.stop().await;
+
+        // The file is from before the policy, and the pod has been deleted by force since.
+        Checkpoints::new(directory.path()).rules.save(&Objects::default()).unwrap();
+        let api = FakeApi::default();
+        api.pods.send_replace(Some(PODS[1..].iter().map(|number| pod(&format!("pod-{number}"))).collect()));
+        let agent = Agent::start(directory.path(), &api);
+        until("the listed rules", || agent.is_in_sync()).await;
+        let flows = [
+            (flow("10.42.0.3", "10.42.0.2", "TCP/80"), false),
+            (flow("10.42.0.3", "10.42.0.4", "TCP/80"), true),
+        ];
+        prober.expect(&network, &flows, "a server has answered");
+        agent.stop().await;
+    };
+    network.node.run(|| {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
+        Ok(())
+    });
+}
+
+#[test]
+fn current_saved_rules_let_a_pod_start_without_a_server() {
+    let (network, mut prober) = (Network::new(false), Prober::default());
+    let mut scenario = async || {
+        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+        api.has_part.send_replace(true);
+        let agent = Agent::start(directory.path(), &api);
+        until("the first rules", || agent.is_in_sync()).await;
+        agent.stop().await;
+
+        let agent = Agent::start(directory.path(), &FakeApi::default());
+        let restarted = serde_json::from_value(pod("pod-2")).unwrap();
+        agent.gate.admit(Some(&restarted), &attachment(2).addresses).await.unwrap();
+        expect(&mut prober, &network, false, "the saved rules");
+        agent.stop().await;
+    };
+    network.node.run(|| {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
         Ok(())
     });
 }
