@@ -2,8 +2,8 @@
 
 use litek8s_kernel::{Conntrack, HostNetwork, KernelError, Netns, Overlay};
 use litek8s_plan::mesh::{
-    DEVICE, Device, ExternalFilter, LinkOp, Mesh, MeshOp, MeshRoute, Missing, ObservedDevice, OverlayFilter,
-    diff, link_diff,
+    DEVICE, Device, External, ExternalFilter, LinkOp, Mesh, MeshOp, MeshRoute, Missing, ObservedDevice,
+    OverlayFilter, diff, link_diff,
 };
 use litek8s_tunnel::{DataPlane, KeyPair};
 
@@ -23,11 +23,26 @@ pub(super) struct Ground {
     filter: Option<(OverlayFilter, ExternalFilter)>,
     /// Whether the device may have a route to the node's DNS server, as after an earlier agent.
     routes_dns: bool,
+    /// The device with the peers of an earlier agent, until the Nodes are listed. It may be newer than the saved ones.
+    pub(super) inherited: Option<ObservedDevice>,
 }
 
 impl Ground {
-    pub(super) fn new(plane: Box<dyn DataPlane>, overlay: Overlay, key: KeyPair) -> Self {
-        Self { plane, overlay, key, laid: None, filter: None, routes_dns: true }
+    pub(super) async fn open(
+        plane: Box<dyn DataPlane>,
+        overlay: Overlay,
+        key: KeyPair,
+    ) -> anyhow::Result<Self> {
+        let inherited = Some(plane.observe().await?).filter(|device| !device.peers.is_empty());
+        Ok(Self { plane, overlay, key, laid: None, filter: None, routes_dns: true, inherited })
+    }
+
+    /// Whether an earlier agent has removed a saved MeshPeer of this node, or given it other addresses.
+    pub(super) fn has_revoked(&self, peer: &External) -> bool {
+        self.inherited.as_ref().is_some_and(|device| {
+            let allowed_ips = device.peers.get(&peer.key).map(|found| &found.allowed_ips);
+            !peer.addresses.iter().all(|ip| allowed_ips.is_some_and(|all| all.contains(&ip.addr().into())))
+        })
     }
 
     /// Makes the next pass compare addresses and routes again, even if the plan has not changed.
@@ -67,8 +82,10 @@ impl Ground {
     }
 
     async fn settle_filter(&mut self, mesh: &Mesh, external: &ExternalFilter) -> Result<(), String> {
+        let mut inherited = self.inherited.iter().flat_map(|device| device.peers.keys());
+        let has_unsaved_peer = self.filter.is_none() && inherited.any(|key| !mesh.peers.contains_key(key));
         let stays = mesh.missing == Missing::Nodes
-            && external.peers().is_empty()
+            && (external.peers().is_empty() || has_unsaved_peer)
             && matches!(self.overlay.relayed().await, Ok(Some(_)));
         if stays || self.filter.as_ref().is_some_and(|last| last.0 == mesh.filter && last.1 == *external) {
             return Ok(());

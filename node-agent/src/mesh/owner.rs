@@ -281,6 +281,7 @@ impl<'a> Owner<'a> {
             self.says.send_modify(Says::again);
         }
         if self.nodes.listed() {
+            self.ground.inherited = None;
             let declared = own.iter().flat_map(|own| &own.external).chain(&self.means.external);
             let external = declared.copied().collect();
             let moved = std::mem::replace(&mut self.external, external) != self.external;
@@ -292,7 +293,10 @@ impl<'a> Owner<'a> {
                 self.introduce();
             }
         }
-        if self.externals.set(self.nodes.iter().flat_map(|node| &node.external_peers).cloned().collect()) {
+        let is_own = |peer| own.as_ref().is_some_and(|own| own.external_peers.contains(peer));
+        let peers = self.nodes.iter().flat_map(|node| &node.external_peers);
+        let peers = peers.filter(|&peer| !(self.ground.has_revoked(peer) && is_own(peer)));
+        if self.externals.set(peers.cloned().collect()) {
             self.navigator.iter_mut().for_each(Navigator::again);
         }
         let Some(own) = own.filter(|own| !own.pod_cidrs.is_empty()) else { return };

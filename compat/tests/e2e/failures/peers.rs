@@ -144,7 +144,7 @@ fn all_closed(attempts: &[(&Netns, IpAddr, u16)]) -> Result<()> {
 }
 
 /// Sends many full-size packets over a connection, in both directions.
-fn exchange(ends: &[TcpStream; 2]) -> Result<()> {
+pub(super) fn exchange(ends: &[TcpStream; 2]) -> Result<()> {
     for (mut from, mut to) in [(&ends[0], &ends[1]), (&ends[1], &ends[0])] {
         to.set_read_timeout(Some(START_TIMEOUT))?;
         for _ in 0..16 {
@@ -210,6 +210,33 @@ mod long {
             cluster.run(&RELAY, &["nft", "list chain inet litek8s-mesh from-peers"])
         })?;
         fixture.nothing_else_is_reached()?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_older_than_the_device_neither_adds_nor_removes_a_peer() -> Result<()> {
+        let fixture = Fixture::start("peersstale").await?;
+        let (cluster, lab) = (&fixture.cluster, &fixture.cluster.lab);
+        fixture.serves(&fixture.phone)?;
+        await_checkpoint(cluster, &RELAY)?;
+        let file = lab.state_dir(&RELAY).join("last-known-nodes.json");
+        let older = std::fs::read(&file)?;
+        let add = ["add", "tablet"];
+        let configuration = peer(cluster, &add)?.success(&add)?;
+        let tablet = Device::start(cluster, lab.add_host("tablet", &CAFE, 202).await?, configuration)?;
+        fixture.serves(&tablet)?;
+        peer(cluster, &["remove", "phone"])?.success(&["remove"])?;
+
+        lab.kill(Role::Apiserver, &Member::Server)?;
+        lab.kill(Role::Agent, &RELAY)?;
+        std::fs::write(&file, older)?;
+        lab.start(&RELAY).await?;
+        // A device that gets no answer begins a new handshake after 15 s.
+        for _ in 0..5 {
+            all_closed(&[(&fixture.phone.network, fixture.servers[0], 80)])?;
+            std::thread::sleep(std::time::Duration::from_secs(4));
+        }
+        tablet.reaches(fixture.servers[0])?;
         cluster.passed()
     }
 
