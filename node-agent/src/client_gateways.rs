@@ -32,6 +32,9 @@ pub(crate) struct ClientGateways {
     pub(crate) open_networks: Vec<IpNet>,
     /// The bits of a packet's mark that select a VIP.
     pub(crate) vip_mask: u32,
+    /// Whether they are from the API and not from the saved state.
+    #[serde(skip)]
+    pub(crate) is_listed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ mod dataplane;
 mod local;
 mod plan;
 mod report;
+mod revision;
 mod routes;
 mod ruleset;
 #[cfg(test)]
@@ -102,19 +103,22 @@ impl GatewayClients {
         self.dns.subscribe()
     }
 
-    /// Never returns.
-    async fn work(mut self) {
-        loop {
-            let is_used = self.gateways.borrow_and_update().as_ref().map(|known| !known.gateways.is_empty());
+    async fn work(mut self, shutdown: &CancellationToken) {
+        while !shutdown.is_cancelled() {
+            let is_used = self.gateways.borrow_and_update().as_ref().and_then(|known| {
+                let is_used = !known.gateways.is_empty();
+                // The saved state may be older than the first gateway.
+                (is_used || known.is_listed || !dataplane::exists()).then_some(is_used)
+            });
             let result = match is_used {
-                Some(true) => self.enforce().await,
+                Some(true) => self.enforce(shutdown).await,
                 Some(false) if self.has_leftovers => self.release().await,
                 Some(false) | None => {
                     tokio::select! {
                         biased;
+                        () = shutdown.cancelled() => {}
                         Ok(()) = self.gateways.changed() => {}
                         Some((_, done)) = self.admissions.recv() => drop(done.send(Err("it has changed".to_owned()))),
-                        else => std::future::pending().await,
                     }
                     Ok(())
                 }
@@ -138,13 +142,14 @@ impl GatewayClients {
         Ok(())
     }
 
-    /// Returns when no gateway selects clients any more.
-    async fn enforce(&mut self) -> anyhow::Result<()> {
+    /// Returns when no gateway selects clients any more, or at `shutdown`. The last state is saved before that.
+    async fn enforce(&mut self, shutdown: &CancellationToken) -> anyhow::Result<()> {
         self.has_leftovers = true;
         let dataplane = Dataplane::open(self.dns_options.clone(), self.dns.subscribe())?;
         let (checkpoint, never) = (self.checkpoint.clone(), CancellationToken::new());
         let (local, to_save) = watch::channel(Local::load(&checkpoint));
-        tokio::join!(self.reconcile(dataplane, local), checkpoint.run(to_save, Local::clone, &never)).0
+        let reconcile = async { shutdown.run_until_cancelled(self.reconcile(dataplane, local)).await };
+        tokio::join!(reconcile, checkpoint.run(to_save, Local::clone, &never)).0.unwrap_or(Ok(()))
     }
 
     async fn reconcile(
@@ -156,6 +161,19 @@ impl GatewayClients {
         let mut waiting: Vec<Admission> = Vec::new();
         let (mut starting, mut inquiries) = (Starting::default(), Inquiries::new(ruleset::TABLE));
         let mut identified = BTreeSet::new();
+        // Files that are older than the kernel's table would release clients, and reset their connections.
+        let in_force = dataplane.revision().await?;
+        let mut is_outdated = self
+            .gateways
+            .borrow()
+            .as_ref()
+            .zip(in_force)
+            .is_some_and(|(known, in_force)| revision::of(known, &local) != in_force);
+        if is_outdated {
+            tracing::info!(
+                "the saved clients of gateways are not those that are in force, waiting for the API"
+            );
+        }
         loop {
             // A pod that is taken before the other inputs is not ahead of them.
             waiting.extend(std::iter::from_fn(|| self.admissions.try_recv().ok()));
@@ -168,13 +186,19 @@ impl GatewayClients {
                 waiting.iter().for_each(|(pod, _)| local.admit(pod));
                 watches.update(&mut local, attached);
             }
+            if is_outdated {
+                // Without a table, old rules confine more than none.
+                is_outdated = !(known.is_listed && local.is_listed) && dataplane.revision().await?.is_some();
+            }
             // Beside a kubelet, the first gateway would otherwise stop all pods until they are listed.
-            if let Some(mut attached) = attached.filter(|_| local.is_known() || !self.host.beside_kubelet) {
+            let is_known = !is_outdated && (local.is_known() || !self.host.beside_kubelet);
+            if let Some(mut attached) = attached.filter(|_| is_known) {
                 attached.extend(starting.update(&known, &local.pods, Instant::now()));
                 let observed = dataplane.observe(&known, &self.host.name).await?;
                 let reachability = self.reachability.borrow_and_update().clone();
                 let plan = Plan::new(&self.host, &known, &local, &attached, &observed, &reachability);
                 self.dns.send_replace(plan.dns());
+                saved.send_if_modified(|before| std::mem::replace(before, local.clone()) != *before);
                 let failures = dataplane.apply(&plan).await;
                 if failures.any() {
                     pause = RETRY_INTERVAL;
@@ -186,7 +210,6 @@ impl GatewayClients {
                         clients.impaired.take().or_else(|| starting.impairment(Instant::now()));
                 }
                 self.reports.send_if_modified(|before| std::mem::replace(before, reports) != *before);
-                saved.send_if_modified(|before| std::mem::replace(before, local.clone()) != *before);
                 for (_, done) in waiting.drain(..) {
                     let _ = done.send(failures.ruleset.clone().map_or(Ok(()), Err));
                 }
@@ -218,7 +241,7 @@ impl Component for GatewayClients {
 
     fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            shutdown.run_until_cancelled((*self).work()).await;
+            (*self).work(&shutdown).await;
             Ok(())
         })
     }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::plan::{DNS_PORT, Failures, LINK, Observed, Plan, contains, relay_address};
-use super::{routes, ruleset};
+use super::{revision, routes, ruleset};
 use crate::client_gateways::ClientGateways;
 
 /// Marks the rules and routes as ours.
@@ -70,9 +70,17 @@ impl Dataplane {
         Ok(Observed { hops, hardware, has_cilium: of("cilium_host").is_some() })
     }
 
+    /// That of the kernel's table. `None` without one, and for that of an earlier release.
+    pub(super) async fn revision(&self) -> anyhow::Result<Option<u32>> {
+        let table = self.table.clone();
+        Ok(spawn_blocking(move || table.lock().unwrap_or_else(PoisonError::into_inner).writer.revision())
+            .await??)
+    }
+
     /// What forbids comes first.
     pub(super) async fn apply(&mut self, plan: &Plan<'_>) -> Failures {
-        let (table, desired) = (self.table.clone(), ruleset::table(plan));
+        let desired = ruleset::table(plan).with_revision(revision::of(plan.known, plan.local));
+        let table = self.table.clone();
         let write = move || table.lock().unwrap_or_else(PoisonError::into_inner).write(Some(desired));
         let written = async { anyhow::Ok(spawn_blocking(write).await??) }.await;
         let routed = self.routing.sync(&routes::routing(plan)).await.map_err(anyhow::Error::from);

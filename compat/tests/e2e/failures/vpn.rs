@@ -362,7 +362,55 @@ fn await_condition(cluster: &Cluster, gateway: &str, kind: &str, beginning: &str
 }
 
 mod long {
+    use super::super::peers::exchange;
     use super::*;
+
+    #[tokio::test]
+    async fn files_that_are_older_than_the_kernel_release_no_client() -> Result<()> {
+        const SERVER: &str = "198.51.100.1:7";
+        let cluster = start("vpnstale", Layout::lan(1)).await?;
+        let (lab, _far_host) = (&cluster.lab, cluster.responder(&Member::Outside, 80)?);
+        let older = |name: &str| {
+            let file = lab.state_dir(&NODE_1).join(name);
+            within(START_TIMEOUT, name, || Ok((file.clone(), std::fs::read(&file)?)))
+        };
+        let before_the_gateway = older("last-known.json")?;
+        let _provider = provider::start(&cluster, &[("red", NODE_1)])?;
+        web(&cluster, "web", &[NODE_1])?;
+        let before_the_label = older("gateway-clients.json")?;
+        cluster.kubectl.ok(&["label", "pod", "web-node-1", "egress=red"])?;
+        let pod = network_of(&cluster, &NODE_1, "web-node-1")?;
+        await_source(&pod, FAR, RED)?;
+        let listener = lab.namespace(&Member::Outside)?.run(|| TcpListener::bind(SERVER))??;
+        let ends = [pod.run(|| TcpStream::connect(SERVER))??, listener.accept()?.0];
+
+        for (file, content) in [before_the_gateway, before_the_label] {
+            lab.kill(Role::Apiserver, &Member::Server)?;
+            lab.kill(Role::Agent, &NODE_1)?;
+            std::fs::write(&file, content)?;
+            lab.start(&NODE_1).await?;
+            std::thread::sleep(4 * FAULT);
+            ensure!(get(&pod, FAR)? == RED, "an older {} has released the pod", file.display());
+            exchange(&ends).with_context(|| file.display().to_string())?;
+            lab.revive_server().await?;
+            within(START_TIMEOUT, "the file to be replaced", || {
+                ensure!(std::fs::read_to_string(&file)?.contains(r#""egress":"red""#));
+                Ok(())
+            })?;
+            cluster.await_agent(&NODE_1)?;
+        }
+        exchange(&ends)?;
+
+        // With current files, the next agent repairs the kernel without a server.
+        lab.kill(Role::Apiserver, &Member::Server)?;
+        std::thread::sleep(FAULT);
+        lab.kill(Role::Agent, &NODE_1)?;
+        cluster.run(&NODE_1, &["ip", "rule", "flush", "protocol", "114"])?;
+        ensure!(get(&pod, FAR).is_err());
+        lab.start(&NODE_1).await?;
+        await_source(&pod, FAR, RED)?;
+        cluster.passed()
+    }
 
     #[tokio::test]
     async fn a_gateway_is_ready_while_its_provider_answers() -> Result<()> {

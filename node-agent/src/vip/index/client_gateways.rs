@@ -19,7 +19,7 @@ impl Index {
         let mut gateways: Vec<_> =
             objects.filter_map(|one| self.client_gateway(one, facts, before)).collect();
         if gateways.is_empty() {
-            return ClientGateways::default();
+            return ClientGateways { is_listed: true, ..ClientGateways::default() };
         }
         gateways.sort_by_key(|gateway| gateway.spec.routing_priority);
         let nodes = self.nodes.iter().flatten().map(|(name, node)| {
@@ -37,6 +37,7 @@ impl Index {
             cluster_networks: facts.cluster_networks.clone(),
             open_networks: others.chain(facts.api_servers.iter().copied().map(IpNet::from)).collect(),
             vip_mask: facts.mask,
+            is_listed: true,
         }
     }
 
