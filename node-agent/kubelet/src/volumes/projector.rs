@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::{Pod, ProjectedVolumeSource};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
@@ -28,7 +28,7 @@ use crate::pod::{PodContext, fs_group, namespace};
 
 /// The most bytes in all projected volumes of a pod.
 const POD_QUOTA: u64 = 128 << 20;
-/// The pause before a volume that failed is written again, should no event come first.
+/// The pause before a volume or the saved copy that failed is written again, should no event come first.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// `None` before the first attempt.
@@ -89,6 +89,7 @@ impl Projector {
             results,
             inputs: Inputs::default(),
             awaited: BTreeSet::new(),
+            copies: BTreeSet::new(),
             warnings: Vec::new(),
         };
         let names = projected_volumes(pod).map(|(name, _)| name.to_owned()).collect();
@@ -129,6 +130,17 @@ enum Input {
     Token(TokenSpec),
 }
 
+impl Input {
+    fn of(volume: &ProjectedVolumeSource) -> impl Iterator<Item = Self> {
+        volume.sources.iter().flatten().flat_map(|projection| {
+            let source = key_source(projection).map(|source| Self::Source(source.reference));
+            source
+                .into_iter()
+                .chain(projection.service_account_token.iter().map(TokenSpec::of).map(Self::Token))
+        })
+    }
+}
+
 enum Event {
     Source(Reference, Option<Source>),
     Token(TokenSpec, Result<Token, FetchError>),
@@ -144,6 +156,8 @@ struct Task {
     inputs: Inputs,
     /// What the API has not answered yet.
     awaited: BTreeSet<Input>,
+    /// The inputs that only the saved copy has. They replace no files, which are newer if saving has failed.
+    copies: BTreeSet<Input>,
     /// Those of the last attempt, so that a lasting one is recorded once.
     warnings: Vec<VolumeError>,
 }
@@ -153,6 +167,7 @@ impl Task {
         let saved = self.objects.saved().await;
         (self.inputs.sources, self.inputs.tokens) = (saved.mounted, saved.tokens);
         let mut events = self.subscribe().chain(stream::pending());
+        self.copies = self.awaited.iter().filter(|input| self.has(input)).cloned().collect();
         let (start, client) = (Instant::now(), self.client.clone());
         while !self.awaited.is_empty() {
             let has_copy = self.awaited.iter().all(|input| self.has(input));
@@ -162,22 +177,21 @@ impl Task {
                 () = sleep_until(start + REQUEST_TIMEOUT) => break,
             }
         }
+        let objects = self.objects.clone();
         loop {
             let failed = self.write().await;
             tokio::select! {
                 Some(event) = events.next() => self.apply(event),
                 Ok(()) = self.subjects.changed() => {}
                 () = tokio::time::sleep(RETRY), if failed => {}
+                () = objects.outdated().then(|()| tokio::time::sleep(RETRY)) => {}
             }
         }
     }
 
     fn subscribe(&mut self) -> stream::SelectAll<BoxStream<'static, Event>> {
         let subject = self.subjects.borrow().clone();
-        for projection in subject.volumes().flat_map(|(_, volume)| volume.sources.unwrap_or_default()) {
-            self.awaited.extend(key_source(&projection).map(|source| Input::Source(source.reference)));
-            self.awaited.extend(projection.service_account_token.iter().map(TokenSpec::of).map(Input::Token));
-        }
+        subject.volumes().for_each(|(_, volume)| self.awaited.extend(Input::of(&volume)));
         let api = self.objects.api();
         let mut events = stream::SelectAll::new();
         self.awaited.retain(|input| match input.clone() {
@@ -207,11 +221,16 @@ impl Task {
         match event {
             Event::Source(reference, source) => {
                 self.inputs.sources.insert(&reference, source);
-                self.awaited.remove(&Input::Source(reference));
+                let input = Input::Source(reference);
+                self.awaited.remove(&input);
+                self.copies.remove(&input);
             }
             Event::Token(spec, result) => {
                 match result {
-                    Ok(token) => drop(self.inputs.tokens.insert(spec.key(), token)),
+                    Ok(token) => {
+                        self.inputs.tokens.insert(spec.key(), token);
+                        self.copies.remove(&Input::Token(spec.clone()));
+                    }
                     Err(error) => self.inputs.token_error = Some(error),
                 }
                 self.awaited.remove(&Input::Token(spec));
@@ -225,7 +244,9 @@ impl Task {
         let pod = subject.pod.object_ref(&());
         let (mounted, tokens) = (inputs.sources.clone(), inputs.tokens.clone());
         self.objects.save(|saved| (saved.mounted, saved.tokens) = (mounted, tokens)).await;
-        let (empty, stale) = self.dir.run(move |layout| write_volumes(layout, &subject, &inputs)).await;
+        let copies = self.copies.clone();
+        let (empty, stale) =
+            self.dir.run(move |layout| write_volumes(layout, &subject, &inputs, &copies)).await;
 
         for warning in stale.iter().filter(|warning| !self.warnings.contains(warning)) {
             self.client.recorder().record(
@@ -250,6 +271,7 @@ fn write_volumes(
     layout: &Layout,
     subject: &Subject,
     inputs: &Inputs,
+    copies: &BTreeSet<Input>,
 ) -> (Vec<VolumeError>, Vec<VolumeError>) {
     let group = fs_group(&subject.pod).map(|(gid, _)| FsGroup { gid, read_only: true });
     let (mut empty, mut stale) = (Vec::new(), Vec::new());
@@ -262,6 +284,9 @@ fn write_volumes(
                 continue;
             }
         };
+        if Input::of(&source).any(|input| copies.contains(&input)) && atomic::is_written(&volume.path) {
+            continue;
+        }
         let quota = quota.get_or_insert_with(|| {
             Quota::new(volume.path.parent().unwrap_or(&volume.path).to_owned(), POD_QUOTA)
         });

@@ -14,7 +14,7 @@ use kube::Api;
 use litek8s_client::Client;
 use litek8s_daemon::files::private_directory;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard, watch};
 
 use super::pod_dir::blocking;
 use super::{Layout, PodDir, VolumeError, claim};
@@ -54,6 +54,8 @@ pub(crate) struct PodObjects {
     unsaved_volumes: Arc<std::sync::Mutex<BTreeMap<String, Arc<PersistentVolume>>>>,
     /// Whether the pod has started, so that changes can wait for the disk.
     is_synced: Arc<AtomicBool>,
+    /// Whether the last write has failed.
+    is_outdated: watch::Sender<bool>,
 }
 
 impl PodObjects {
@@ -65,6 +67,7 @@ impl PodObjects {
             saved: Arc::default(),
             unsaved_volumes: Arc::default(),
             is_synced: Arc::default(),
+            is_outdated: watch::Sender::default(),
         }
     }
 
@@ -195,19 +198,26 @@ impl PodObjects {
         self.lock().await.clone()
     }
 
-    /// Changes the copy. A pod does not wait for a full disk: it only loses its start without the API.
+    /// Changes the copy. A pod does not wait for a full disk: the next call repeats a failed write.
     pub(super) async fn save(&self, change: impl FnOnce(&mut Saved)) {
         let mut saved = self.lock().await;
         let mut changed = saved.clone();
         change(&mut changed);
-        if changed != *saved {
+        if changed != *saved || *self.is_outdated.borrow() {
             let content = Saved { version: VERSION, ..self.for_disk(&changed) };
             let is_synced = self.is_synced.load(Ordering::Relaxed);
-            if let Err(error) = self.dir.run(move |layout| write(layout, &content, is_synced)).await {
-                tracing::warn!(path = %self.dir.layout().objects().path().display(), %error, "failed to save a pod's Secrets and ConfigMaps; a restart needs the API");
+            let written = self.dir.run(move |layout| write(layout, &content, is_synced)).await;
+            if let (false, Err(error)) = (self.is_outdated.send_replace(written.is_err()), written) {
+                tracing::warn!(path = %self.dir.layout().objects().path().display(), %error, "failed to save a pod's Secrets and ConfigMaps, retrying");
             }
             *saved = changed;
         }
+    }
+
+    /// Returns once the file lacks a change.
+    pub(super) async fn outdated(&self) {
+        // The sender outlives this borrow.
+        let _ = self.is_outdated.subscribe().wait_for(|is_outdated| *is_outdated).await;
     }
 
     fn for_disk(&self, saved: &Saved) -> Saved {

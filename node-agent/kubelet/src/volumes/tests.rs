@@ -374,6 +374,38 @@ fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
 }
 
 #[test]
+fn a_secret_that_could_not_be_saved_outlives_a_restart_and_is_saved_later() {
+    isolated(async |state| {
+        let server = Server::default();
+        let put = |password| server.put("secrets", "login", json!({"data": {"password": password}}));
+        let pod = pod(json!({
+            "volumes": [{"name": "login", "secret": {"secretName": "login"}}],
+            "containers": [{"name": "c", "volumeMounts": [{"name": "login", "mountPath": "/login"}]}],
+        }));
+        put("b2xk");
+        let node = Fixture::new(state, server.client(), pod.clone());
+        node.setup().await.unwrap();
+        let (file, older) = (node.dir.join("objects.json"), state.join("older"));
+        fs::rename(&file, &older).unwrap();
+        // No file can replace a directory.
+        fs::create_dir(&file).unwrap();
+        put("bmV3");
+        node.until("login/password", "new").await;
+        fs::remove_dir(&file).unwrap();
+        while !fs::read_to_string(&file).is_ok_and(|saved| saved.contains("bmV3")) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+
+        node.stop().await;
+        fs::rename(&older, &file).unwrap();
+        let (unconnected, _driver) = Client::new("node-1");
+        let node = Fixture::new(state, unconnected, pod);
+        node.setup().await.unwrap();
+        assert_eq!(text(node.projected.join("login/password")), "new");
+    });
+}
+
+#[test]
 fn a_pod_does_not_run_without_the_runtime_it_asks_for() {
     isolated(async |state| {
         let server = Server::default();
