@@ -282,7 +282,9 @@ impl Worker {
             (self.desired.source == Source::Api).then(|| Report { pod, status: status.clone(), is_released });
         reports.send_if_modified(|before| std::mem::replace(before, report) != *before);
         self.status = Some(status);
-        plan.wake_at.map(|time| Timestamp::now().duration_until(time).try_into().unwrap_or_default())
+        let timer =
+            plan.wake_at.map(|time| Timestamp::now().duration_until(time).try_into().unwrap_or_default());
+        timer.into_iter().chain(self.stored.retry_in()).min()
     }
 
     fn publish(&self, status: &PodStatus) {

@@ -168,3 +168,47 @@ fn await_lines(cluster: &Cluster, file: &str, more: usize) -> Result<usize> {
         Some(count()?).filter(|now| *now >= wanted).context("too short")
     })
 }
+
+mod long {
+    use super::super::eviction::{pod, start};
+    use super::*;
+
+    /// Makes a file of the node read-only until the agent has logged `warning`.
+    async fn fail_to_write(
+        cluster: &Cluster,
+        file: &str,
+        warning: &str,
+        cause: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<()> {
+        on_node(cluster, &format!("mount --bind -o ro {file} {file}"))?;
+        cause().await?;
+        eventually(warning, || {
+            ensure!(std::fs::read_to_string(cluster.lab.log(Role::Agent, &NODE))?.contains(warning));
+            Ok(())
+        })?;
+        on_node(cluster, &format!("umount {file}")).map(drop)
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_and_an_orphan_are_tried_again_when_the_disk_takes_writes() -> Result<()> {
+        let cluster = Cluster::with_pods("retries", 1, Runtime::Auto, &["busybox"]).await?;
+        start(&cluster, &[pod("quiet", "true")])?;
+        cluster.pod("quiet").await_ready()?;
+        let (state, uid) = (cluster.lab.state_dir(&NODE), cluster.pod("quiet").get("{.metadata.uid}")?);
+        let (state, directory) = (state.display(), format!("{}/pods/{uid}", state.display()));
+        let checkpoint = format!("{directory}/checkpoint.json");
+
+        let label = async || cluster.kubectl.ok(&["label", "pod", "quiet", "step=unsaved"]).map(drop);
+        fail_to_write(&cluster, &checkpoint, "failed to write pod checkpoint", label).await?;
+        eventually("the checkpoint", || on_node(&cluster, &format!("grep -q unsaved {checkpoint}")))?;
+
+        cluster.lab.kill(Role::Agent, &NODE)?;
+        on_node(&cluster, &format!("rm {checkpoint}"))?;
+        cluster.kubectl.ok(&["delete", "pod", "quiet", "--force"])?;
+        let restart = async || cluster.lab.start(&NODE).await;
+        fail_to_write(&cluster, &format!("{state}/pods.json"), "failed to remove orphaned pod", restart)
+            .await?;
+        eventually("the orphan's files to go", || on_node(&cluster, &format!("test ! -e {directory}")))?;
+        cluster.passed()
+    }
+}

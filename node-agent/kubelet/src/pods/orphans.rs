@@ -1,14 +1,19 @@
 //! Removes what pods have left that have no checkpoint and that the API does not know.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use litek8s_client::Backoff;
+use litek8s_runtime::Sandbox;
 use tokio::task::spawn_blocking;
 
 use super::Pods;
 use crate::checkpoint;
-use crate::host::PODS;
+use crate::host::{Host, PODS};
 use crate::pod::uid;
 use crate::volumes::PROJECTED;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 impl Pods {
     /// To be called after a complete list. A failure stops no other removal.
@@ -27,26 +32,26 @@ impl Pods {
                 && self.waiting.iter().all(|pod| uid(pod) != one)
         });
         for orphan in orphans {
-            if let Err(error) = self.remove_orphan(&orphan).await {
-                tracing::warn!(
-                    uid = orphan,
-                    error = format!("{error:#}"),
-                    "failed to remove orphaned pod, continuing"
-                );
-            }
+            self.remove_orphan(orphan).await;
         }
     }
 
-    async fn remove_orphan(&mut self, uid: &str) -> anyhow::Result<()> {
-        if let Some(sandbox) = self.unclaimed.remove(uid) {
-            sandbox.destroy().await?;
+    async fn remove_orphan(&mut self, uid: String) {
+        let (host, sandbox) = (self.host.clone(), self.unclaimed.remove(&uid));
+        // The first attempt frees its ports and devices before another pod is admitted.
+        let mut stopped = stop(&host, &uid, sandbox.as_ref()).await;
+        if let Err(error) = &stopped {
+            tracing::warn!(uid, error = format!("{error:#}"), "failed to remove orphaned pod, retrying");
         }
-        self.host.devices.release(uid);
-        self.host.network.tear_down(uid).await.map_err(anyhow::Error::msg)?;
         // A driver may be absent and a mount may hang, so no other pod waits for the rest.
-        let (volumes, directory, uid) = (self.host.pod_volumes(uid), self.host.pod_dir(uid), uid.to_owned());
+        let (volumes, directory) = (host.pod_volumes(&uid), host.pod_dir(&uid));
         self.orphans.insert(uid.clone());
         self.workers.spawn(async move {
+            let mut backoff = BACKOFF;
+            while stopped.is_err() {
+                tokio::time::sleep(backoff.next_delay()).await;
+                stopped = stop(&host, &uid, sandbox.as_ref()).await;
+            }
             volumes
                 .release(
                     |error| tracing::warn!(uid, %error, "failed to remove an orphan's volumes, retrying"),
@@ -57,6 +62,14 @@ impl Pods {
             }
             uid
         });
-        Ok(())
     }
+}
+
+/// Ends a pod's processes, and frees its devices and addresses.
+async fn stop(host: &Host, uid: &str, sandbox: Option<&Sandbox>) -> anyhow::Result<()> {
+    if let Some(sandbox) = sandbox {
+        sandbox.destroy().await?;
+    }
+    host.devices.release(uid);
+    host.network.tear_down(uid).await.map_err(anyhow::Error::msg)
 }

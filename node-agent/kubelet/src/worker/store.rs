@@ -17,6 +17,8 @@ use crate::pod::{pod_spec, uid};
 
 /// The least time between two syncs that nothing waits for.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before a checkpoint that could not be written is written again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the disk has of a pod.
 #[derive(Default)]
@@ -25,7 +27,16 @@ pub(super) struct Stored {
     encoded: Vec<u8>,
     /// Whether the pod's termination was synced.
     is_terminating: bool,
+    /// Whether the last write has failed.
+    is_outdated: bool,
     sync_due: Arc<Notify>,
+}
+
+impl Stored {
+    /// When the worker has to store its state although nothing has changed.
+    pub(super) fn retry_in(&self) -> Option<Duration> {
+        self.is_outdated.then_some(RETRY_INTERVAL)
+    }
 }
 
 impl Worker {
@@ -35,13 +46,13 @@ impl Worker {
         pod.status = Some(status_patch::merge(pod.status.as_ref(), status));
         let saved = Box::new(Checkpoint::new(pod, self.state.clone(), self.preassigned));
         let Ok(encoded) = serde_json::to_vec(&saved) else { return };
-        if encoded == self.stored.encoded {
+        if encoded == self.stored.encoded && !self.stored.is_outdated {
             return;
         }
         let ends = self.state.is_terminating() && !self.stored.is_terminating;
         let runs_once = pod_spec(&self.desired.pod).restart_policy.as_deref() == Some("Never");
         let must_be_counted = |action: &Action| matches!(action, Action::Start { restart_count, .. } if runs_once || *restart_count > 0);
-        let needs_sync = ends || actions.iter().any(must_be_counted);
+        let needs_sync = ends || self.stored.is_outdated || actions.iter().any(must_be_counted);
         let directory = self.host.pod_dir(uid(&self.desired.pod));
         let write = move || {
             saved.append(&directory)?;
@@ -49,10 +60,13 @@ impl Worker {
         };
         match spawn_blocking(write).await {
             Ok(Ok(())) => {
-                (self.stored.encoded, self.stored.is_terminating) = (encoded, self.state.is_terminating())
+                (self.stored.encoded, self.stored.is_terminating) = (encoded, self.state.is_terminating());
+                self.stored.is_outdated = false;
             }
             Ok(Err(error)) => {
-                tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint, continuing")
+                if !std::mem::replace(&mut self.stored.is_outdated, true) {
+                    tracing::warn!(pod = self.name(), %error, "failed to write pod checkpoint, retrying");
+                }
             }
             Err(_shutting_down) => {}
         }
