@@ -20,17 +20,13 @@ pub(super) async fn snapshot(options: &Options, schedule: Option<&Schedule>) {
     if std::fs::read_to_string(&file).is_ok_and(|last| last == RELEASE) {
         return;
     }
-    if let Some(schedule) = schedule.filter(|_| !directory.join("raft/identity").exists()) {
-        match schedule.retain_before_reset() {
-            Ok(None) => {}
-            Ok(Some(path)) => {
-                tracing::info!(path = %path.display(), "retained a snapshot of the former store")
-            }
-            Err(error) => tracing::warn!(
-                error = format!("{error:#}"),
-                "failed to retain a snapshot of the former store; new ones will replace it"
-            ),
-        }
+    if let Some(schedule) = schedule.filter(|_| !directory.join("raft/identity").exists())
+        && let Err(error) = schedule.retain_before_reset()
+    {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "failed to retain a snapshot of the former store, retrying"
+        );
     }
     if let Some(schedule) = schedule.filter(|_| directory.join(AFTER_STORE).exists()) {
         let (server_token, agent_token) = token_files(options);

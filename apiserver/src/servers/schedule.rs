@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use litek8s_cluster::backup::{Backup, Saving, content};
 use litek8s_cluster::passphrase::Passphrase;
-use litek8s_daemon::files;
+use litek8s_daemon::{files, mounts};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
@@ -25,6 +25,8 @@ const START_DELAY: Duration = Duration::from_secs(600);
 const UPGRADES_KEPT: usize = 2;
 /// The passphrase that is generated. It opens the Secrets too, so it is on the medium of their key.
 const DEFAULT_PASSPHRASE: &str = "secrets-encryption/snapshot-passphrase";
+/// An empty file in the data directory, while the last snapshot of a former store has yet to be retained.
+const RETAIN_MARKER: &str = "retain-snapshot";
 const SUFFIX: &str = ".snap";
 /// The format of the time in a file's name, in UTC.
 const TIME: &str = "%Y%m%dT%H%M%SZ";
@@ -34,6 +36,7 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 pub(crate) struct Schedule {
     directory: PathBuf,
     is_in_data_dir: bool,
+    data_dir: PathBuf,
     passphrase_file: PathBuf,
     /// Whether no flag has named the passphrase.
     is_default: bool,
@@ -59,14 +62,30 @@ impl Schedule {
             passphrase_file,
             is_default: options.snapshot_passphrase_file.is_none(),
             is_in_data_dir: options.snapshot_dir.is_none(),
+            data_dir: options.data_dir.clone(),
             interval: options.snapshot_interval,
             keep: options.snapshot_keep.get(),
             prefix: format!("{}-", options.node_name()),
         }))
     }
 
-    /// Creates the directory and the default passphrase.
+    /// Snapshots below an empty mount point would be hidden by the disk, and would not see those on it.
+    fn check_mounted(&self) -> anyhow::Result<()> {
+        // The server has started without the disk of its data directory only if the data is there.
+        let missing = mounts::missing(&self.directory)
+            .filter(|point| !self.is_in_data_dir && !self.data_dir.starts_with(point));
+        let Some(point) = missing else { return Ok(()) };
+        bail!("/etc/fstab has a disk for {} that is not mounted", point.display())
+    }
+
+    /// Creates the directory and the default passphrase, and repeats a retention that has failed.
     fn prepare(&self) -> anyhow::Result<()> {
+        self.check_mounted()?;
+        let marker = self.data_dir.join(RETAIN_MARKER);
+        if marker.exists() {
+            self.retain_newest()?;
+            std::fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))?;
+        }
         if self.is_default {
             Passphrase::generate(&self.passphrase_file)?;
         }
@@ -85,16 +104,24 @@ impl Schedule {
         series.take(content, Timestamp::now()).await
     }
 
-    /// Renames the newest snapshot, so that no later one replaces it. Returns its new path, if there is one.
-    pub(crate) fn retain_before_reset(&self) -> anyhow::Result<Option<PathBuf>> {
-        if !self.directory.exists() {
-            return Ok(None);
+    /// Renames the newest snapshot, so that no later one replaces it. After a failure, no snapshot is taken until that is done.
+    pub(crate) fn retain_before_reset(&self) -> anyhow::Result<()> {
+        self.check_mounted().and_then(|()| self.retain_newest()).or_else(|error| {
+            files::write_private(&self.data_dir.join(RETAIN_MARKER), b"")?;
+            Err(error)
+        })
+    }
+
+    fn retain_newest(&self) -> anyhow::Result<()> {
+        if !self.directory.try_exists().with_context(|| format!("read {}", self.directory.display()))? {
+            return Ok(());
         }
-        let Some((time, newest)) = self.found()?.pop() else { return Ok(None) };
+        let Some((time, newest)) = self.found()?.pop() else { return Ok(()) };
         let path =
             self.directory.join(format!("{}before-reset-{}{SUFFIX}", self.prefix, time.strftime(TIME)));
         std::fs::rename(&newest, &path).with_context(|| format!("rename {}", newest.display()))?;
-        Ok(Some(path))
+        tracing::info!(path = %path.display(), "retained a snapshot of the former store");
+        Ok(())
     }
 
     /// This server's snapshots with their times, oldest first.
@@ -129,11 +156,14 @@ impl Schedule {
         Ok(())
     }
 
-    /// Whether a snapshot is due. One with a time in the future does not count, because the clock was wrong.
+    /// The time of the last snapshot. One in the future does not count, because the clock was or is wrong.
+    fn last_taken(&self, now: Timestamp) -> anyhow::Result<Option<Timestamp>> {
+        Ok(self.found()?.into_iter().map(|(at, _)| at).rfind(|at| *at <= now))
+    }
+
     fn is_due(&self, now: Timestamp) -> anyhow::Result<bool> {
         let interval = SignedDuration::try_from(self.interval).unwrap_or(SignedDuration::MAX);
-        let newest = self.found()?.pop();
-        Ok(newest.is_none_or(|(at, _)| at > now || now.duration_since(at) >= interval))
+        Ok(self.last_taken(now)?.is_none_or(|at| now.duration_since(at) >= interval))
     }
 
     /// Writes a snapshot and verifies it. Only then are the oldest ones removed.
@@ -188,7 +218,7 @@ pub(crate) async fn take_snapshots(api: Arc<Api>, schedule: Option<Schedule>, st
     }
     // The metric starts with the newest existing snapshot. Otherwise an alert on old snapshots would fire after every
     // start.
-    if let Some((newest, _)) = schedule.found().ok().and_then(|mut found| found.pop()) {
+    if let Ok(Some(newest)) = schedule.last_taken(api.clock.now()) {
         api.metrics.snapshot_taken(newest);
     }
     loop {
@@ -237,3 +267,6 @@ async fn next(api: &Api, schedule: &Schedule, stop: &CancellationToken) -> anyho
     let mut content = content.map_err(anyhow::Error::msg)?;
     schedule.take(move |to| Ok(std::io::copy(&mut content, to).map(drop)?), now).await.map(Some)
 }
+
+#[cfg(test)]
+mod tests;
