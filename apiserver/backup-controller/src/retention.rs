@@ -42,9 +42,12 @@ impl Retention<'_> {
                 expired.extend(newest_first.into_iter().skip(usize::from(has_next)));
             }
         }
-        // A node whose clock is behind makes its last backup look like an old one.
-        for last in self.status.tasks().filter_map(|task| task.last_backup.as_ref()) {
-            expired.retain(|snapshot| !snapshot.id.starts_with(&last.snapshot));
+        // A node whose clock is behind makes its last backups look like old ones.
+        for task in self.status.tasks() {
+            let confirmed = task.confirmed.iter().rev().take(self.keep.last.try_into().unwrap_or(0));
+            for id in confirmed.chain(task.last_backup.iter().map(|last| &last.snapshot)) {
+                expired.retain(|snapshot| !snapshot.id.starts_with(id));
+            }
         }
         expired.into_iter().map(|snapshot| snapshot.id.clone()).collect()
     }

@@ -86,6 +86,22 @@ fn a_wrong_clock_does_not_cost_the_last_backup() {
 }
 
 #[test]
+fn a_clock_that_is_behind_costs_none_of_the_last_backups() {
+    let mut world = keeping(json!({"last": 2}));
+    let first = world.repository.clone().unwrap();
+    world.next_day();
+    for snapshot in world.repository.iter_mut().flatten().filter(|it| !first.contains(it)) {
+        snapshot.time.0 -= span("240h");
+    }
+    world.next_day();
+    let mut days = world.days("db", true);
+    days.sort();
+    assert_eq!(days, ["05-23", "06-01", "06-03"]);
+    world.next_day();
+    assert_eq!(world.days("db", true), ["06-03", "06-04"]);
+}
+
+#[test]
 fn nothing_is_removed_from_a_damaged_repository() {
     let mut world = keeping(json!({"last": 1}));
     world.fail("check", Reason::Damaged);

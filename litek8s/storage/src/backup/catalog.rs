@@ -14,6 +14,9 @@ use litek8s_daemon::output::{describe_age, describe_size};
 
 use super::jobs::{self, Jobs};
 
+/// A backup that is further ahead of this machine's clock is dated wrongly, or that clock is wrong.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
+
 /// The flags that choose another backup than the newest.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct Choice {
@@ -28,6 +31,24 @@ pub(super) struct Choice {
 impl Choice {
     pub(super) fn is_newest(&self) -> bool {
         self.backup.is_none() && self.before.is_none()
+    }
+
+    /// Fails if the last of `candidates` would be taken only for a date in the future. It may be months older than the others.
+    pub(super) fn check_dates(&self, candidates: &[&Snapshot]) -> Result<()> {
+        let limit = Timestamp::now() + MAX_CLOCK_SKEW;
+        let (past, future) = candidates.split_at(candidates.partition_point(|it| moment(it) <= limit));
+        let (true, Some(past), Some(future)) = (self.is_newest(), past.last(), future.last()) else {
+            return Ok(());
+        };
+        bail!(
+            "backup {:.8} has the date {:.0}, which is in the future, so it may not be the newest: \
+             --before {:.0} takes the {}, and --backup {:.8} the other",
+            future.id,
+            moment(future),
+            moment(past),
+            describe(past),
+            future.id
+        )
     }
 }
 
@@ -137,6 +158,9 @@ impl Catalog {
     pub(super) fn choose(&self, claim: &str, choice: &Choice) -> Result<&Snapshot> {
         let mut candidates = self.candidates(choice)?;
         candidates.retain(|it| it.tags.claim == claim);
+        if candidates.iter().all(|it| self.position(it).is_none()) {
+            choice.check_dates(&candidates).with_context(|| claim.to_owned())?;
+        }
         if let Some(&best) = candidates.last() {
             return if choice.backup.is_some() { Ok(best) } else { self.prefer_confirmed(&candidates, best) };
         }
@@ -282,6 +306,22 @@ mod tests {
                 catalog.choose("a", &choice).map_or_else(|error| error.to_string(), |it| it.id.clone());
             assert!(found.starts_with(expected), "{confirmed:?} {timeline} {choice:?}: {found}");
         }
+    }
+
+    #[test]
+    fn a_date_in_the_future_does_not_make_a_backup_the_newest() {
+        let dated = |mut catalog: Catalog| {
+            catalog.backups[0].tags.moment = "9000-01-01T00:00:00Z".to_owned();
+            catalog.backups.sort_by_cached_key(moment);
+            catalog
+        };
+        let (unconfirmed, confirmed) = (dated(catalog()), dated(confirming("a", &["a1", "a2"])));
+        assert_eq!(confirmed.choose("a", &Choice::default()).unwrap().id, "a2");
+        let advice = format!("{:#}", unconfirmed.choose("a", &Choice::default()).unwrap_err());
+        let value = |flag| advice.split(' ').skip_while(|word| *word != flag).nth(1).unwrap();
+        let past = Choice { backup: None, before: Some(parse_time(value("--before")).unwrap()) };
+        let future = Choice { backup: Some(value("--backup").to_owned()), before: None };
+        assert_eq!([past, future].map(|it| unconfirmed.choose("a", &it).unwrap().id.clone()), ["a2", "a1"]);
     }
 
     #[test]

@@ -106,14 +106,17 @@ fn download(restic: &Restic, choice: &Choice, directory: &Path) -> Result<Draft>
 }
 
 fn choose<'a>(catalog: &'a Catalog, choice: &Choice) -> Result<&'a Snapshot> {
-    let servers = catalog.candidates(choice)?.into_iter().filter(|it| it.tags.server);
-    let newest: BTreeMap<&str, &Snapshot> = servers.map(|it| (it.tags.cluster.as_str(), it)).collect();
+    let mut servers = catalog.candidates(choice)?;
+    servers.retain(|it| it.tags.server);
+    let newest: BTreeMap<&str, &Snapshot> =
+        servers.iter().map(|it| (it.tags.cluster.as_str(), *it)).collect();
     let each = newest.values().map(|it| format!("{}, from {}", describe(it), it.tags.node));
     ensure!(
         newest.len() < 2,
         "the repository has several clusters; give --backup with one of: {}",
         Vec::from_iter(each).join("; ")
     );
+    choice.check_dates(&servers)?;
     newest
         .into_values()
         .next()
