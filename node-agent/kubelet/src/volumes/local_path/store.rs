@@ -10,13 +10,14 @@ mod linked;
 mod lost;
 mod partial;
 mod restored;
+mod uptime;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -27,11 +28,11 @@ use litek8s_daemon::{files, mounts};
 use litek8s_podspec::local_path::provisioned_for;
 use litek8s_volume::remove::{self, Mounts};
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::trash;
 use crate::disk::{absent, entries};
 pub(super) use partial::Partial;
+use uptime::Uptime;
 
 const RECORDS: &str = "volumes";
 /// In it, an empty file that is as old as the records.
@@ -54,7 +55,7 @@ pub(crate) struct Store {
     pub(super) folder: PathBuf,
     /// The volumes that are being received or deleted.
     locked: Arc<Mutex<BTreeSet<String>>>,
-    opened: Instant,
+    uptime: Arc<Mutex<Uptime>>,
 }
 
 impl Store {
@@ -66,7 +67,7 @@ impl Store {
             default_folder,
             folder,
             locked: Arc::default(),
-            opened: Instant::now(),
+            uptime: Arc::new(Mutex::new(Uptime::new(Timestamp::now()))),
         }
     }
 
@@ -131,9 +132,10 @@ impl Store {
     }
 
     /// No trash expires until the agent has run for as long as trash is kept. Nobody could restore a volume while the
-    /// machine was off, and one without a battery sets its clock only after the boot.
+    /// machine was off, and one without a battery sets its clock only after the boot, or much later.
     fn expiry_delay(&self) -> Duration {
-        trash::RETENTION.unsigned_abs().saturating_sub(self.opened.elapsed())
+        let mut uptime = self.uptime.lock().unwrap_or_else(PoisonError::into_inner);
+        trash::RETENTION.unsigned_abs().saturating_sub(uptime.at(Timestamp::now()))
     }
 
     /// Erases what has expired, and the oldest of the rest while its folder `is_short` of space. Returns whether any trash
