@@ -122,6 +122,14 @@ fn an_earlier_holders_release_ends_no_grace_period() {
 }
 
 #[test]
+fn after_a_planned_move_a_repeated_release_shortens_the_grace_period() {
+    let (mut grace, now) = (GracePeriods::default(), Instant::now());
+    grace.begin(VIP, LastHolder::Released, now);
+    assert!(grace.shorten(Release { place: (2, VIP), mac: A, is_repeated: true }, now));
+    assert_eq!(grace.deadline(), Some(now + REPORT_TIMEOUT));
+}
+
+#[test]
 fn a_drain_ends_with_its_vip_or_after_an_hour_also_across_a_restart() {
     let (now, clock) = (Instant::now(), SystemTime::now());
     let saved = serde_json::to_string(&Drain::new(vip("203.0.113.10/24"), clock)).unwrap();

@@ -51,6 +51,8 @@ impl Drain {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastHolder {
     Known(Mac),
+    /// It has removed its hardware address from the VipAddress with the release, so it is not silent.
+    Released,
     Unknown,
 }
 
@@ -59,6 +61,7 @@ impl LastHolder {
     fn is_sender_of(self, release: Release) -> bool {
         match self {
             Self::Known(mac) => mac == release.mac,
+            Self::Released => true,
             Self::Unknown => !release.is_repeated,
         }
     }

@@ -49,8 +49,8 @@ impl Owner {
                 // The VIP may have moved since the API last named its node.
                 Some(LastHolder::Unknown)
             } else {
-                let known = contests.former_holder(address).map(LastHolder::Known);
-                contests.has_moved(address).then(|| known.unwrap_or(LastHolder::Unknown))
+                let mac = contests.former_holder(address);
+                contests.has_moved(address).then(|| mac.map_or(LastHolder::Released, LastHolder::Known))
             };
             (address, last_holder)
         });
