@@ -15,7 +15,8 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use litek8s_daemon::streams;
 use litek8s_daemon::streams::credit::{self, Credit, Receiving};
 use litek8s_machinery::status::Status;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -28,6 +29,8 @@ const PING: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The most nodes that can be connected at a time.
 const MAX_NODES: usize = 4096;
+/// How long after a server's start its agents are expected. They pause for up to 4 s between attempts.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The connections of node agents, and the tasks that serve upgraded connections.
 #[derive(Debug, Default)]
@@ -69,11 +72,24 @@ impl Relay {
 }
 
 /// The connected nodes by name.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Nodes {
     connected: Mutex<BTreeMap<String, Connected>>,
     /// Numbers connections and requests.
     next: AtomicU64,
+    entered: Notify,
+    reconnect_deadline: Instant,
+}
+
+impl Default for Nodes {
+    fn default() -> Self {
+        Self {
+            connected: Mutex::default(),
+            next: AtomicU64::default(),
+            entered: Notify::new(),
+            reconnect_deadline: Instant::now() + RECONNECT_TIMEOUT,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -202,7 +218,24 @@ impl Nodes {
         if let Some(former) = all.insert(node.to_owned(), connected.clone()) {
             former.replaced.cancel();
         }
+        self.entered.notify_waiters();
         Some(connected)
+    }
+
+    /// Whether the node is not connected, and its agent may not have noticed this server's start yet.
+    pub(crate) fn is_expected(&self, node: &str) -> bool {
+        Instant::now() < self.reconnect_deadline && !self.has(node)
+    }
+
+    /// Returns when the node [is not expected](Self::is_expected) any more.
+    pub(crate) async fn await_expected(&self, node: &str) {
+        loop {
+            let entered = self.entered.notified();
+            if !self.is_expected(node) {
+                return;
+            }
+            let _ = tokio::time::timeout_at(self.reconnect_deadline, entered).await;
+        }
     }
 
     fn leave(&self, node: &str, id: u64) {
@@ -263,5 +296,30 @@ impl Nodes {
             .map_err(|_| broken(format!("did not begin within {} s", PATIENCE.as_secs())))?
             .map_err(|error| broken(format!("broke: {error}")))?;
         Ok(response.map(|body| NodeStream { incoming: credit.receiving(number, body), _place: Some(place) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper_util::rt::TokioIo;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_is_awaited_until_it_connects_and_only_just_after_the_start() {
+        let (nodes, start) = (Nodes::default(), Instant::now());
+        let connect = async |node, seconds| {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            let (near, _far) = tokio::io::duplex(4096);
+            let (sender, _) = client(&Credit::default()).handshake(TokioIo::new(near)).await.unwrap();
+            nodes.enter(node, sender, Credit::default());
+        };
+        let wait = async |node| {
+            nodes.await_expected(node).await;
+            start.elapsed().as_secs()
+        };
+        let (late, dead, (), ()) =
+            tokio::join!(wait("late"), wait("dead"), connect("early", 1), connect("late", 4));
+        assert_eq!((late, dead, wait("dead").await), (4, 6, 6));
     }
 }

@@ -51,11 +51,19 @@ pub(super) fn connect(
     Ok(response)
 }
 
+/// Just after this server's start, waits for the agent of a node that no other server has.
+async fn await_agent(api: &Api, node: &str) {
+    if api.streams.nodes.is_expected(node) && Box::pin(relay::check(api, node)).await.is_err() {
+        api.streams.nodes.await_expected(node).await;
+    }
+}
+
 /// Checks that the node is connected to any server.
 ///
 /// # Errors
 /// 503 if it is not.
 pub(super) async fn check(api: &Api, node: &str) -> Result<(), Failure> {
+    await_agent(api, node).await;
     if api.streams.nodes.has(node) { Ok(()) } else { relay::check(api, node).await }
 }
 
@@ -80,6 +88,7 @@ pub(super) async fn ask(
     node: &str,
     request: http::Request<Body>,
 ) -> Result<http::Response<NodeStream>, Failure> {
+    await_agent(api, node).await;
     if api.streams.nodes.has(node) {
         return api.streams.nodes.ask(node, request).await;
     }
