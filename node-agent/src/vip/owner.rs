@@ -143,6 +143,7 @@ pub(crate) struct Memory {
     /// The last known next hops of the gateway pods.
     hops: Ways,
     client_reports: Reports,
+    client_reports_deadline: Option<Instant>,
     /// The parameters of the last route lookup; `None` when its result may be outdated.
     asked: Option<Question>,
     /// The last known complete state of the WireGuard interfaces that gateways depend on.

@@ -383,6 +383,8 @@ mod long {
         await_source(&pod, FAR, RED)?;
         let listener = lab.namespace(&Member::Outside)?.run(|| TcpListener::bind(SERVER))??;
         let ends = [pod.run(|| TcpStream::connect(SERVER))??, listener.accept()?.0];
+        let routes = || cluster.kubectl.ok(&["get", "viproutes", "-ojsonpath={.items[*].metadata.uid}"]);
+        let first_routes = routes()?;
 
         for (file, content) in [before_the_gateway, before_the_label] {
             lab.kill(Role::Apiserver, &Member::Server)?;
@@ -398,6 +400,8 @@ mod long {
                 Ok(())
             })?;
             cluster.await_agent(&NODE_1)?;
+            std::thread::sleep(FAULT);
+            ensure!(routes()? == first_routes, "the gateway has lost its route");
         }
         exchange(&ends)?;
 

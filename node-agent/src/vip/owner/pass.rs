@@ -150,7 +150,9 @@ impl Owner {
             self.report(&plan, &unusable);
             let holds = self.index.addresses().next().is_some() || self.index.leaving().next().is_some();
             self.holds.send_if_modified(|before| std::mem::replace(before, holds) != holds);
-            if self.bypass.update(&facts, !known.client_gateways.gateways.is_empty()) {
+            let has_clients = !known.client_gateways.gateways.is_empty();
+            let awaits_clients = self.memory.awaits_client_reports(has_clients, now);
+            if self.bypass.update(&facts, has_clients) && !awaits_clients {
                 self.say(&facts, &plan, &observed);
             }
             self.synced.cancel();

@@ -23,6 +23,8 @@ use crate::vip::vips::Unusable;
 const PATCH_SHOWS: Duration = Duration::from_secs(5);
 /// For how long no further Event is created when the same problem returns: a link may fail every second.
 const TOLD: Duration = Duration::from_secs(600);
+/// How long after its first pass with the API an agent waits for a report on the gateways that select clients.
+const CLIENT_REPORTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Owner {
     pub(super) fn report(&mut self, plan: &Plan, unusable: &BTreeMap<String, Unusable>) {
@@ -93,6 +95,12 @@ impl Owner {
 }
 
 impl Memory {
+    /// Whether the Lease keeps what the previous agent said. Without a gateway in it, the controller deletes its routes.
+    pub(super) fn awaits_client_reports(&mut self, has_clients: bool, now: Instant) -> bool {
+        let deadline = *self.client_reports_deadline.get_or_insert(now + CLIENT_REPORTS_TIMEOUT);
+        has_clients && self.client_reports.is_empty() && now < deadline
+    }
+
     /// Whether to create an Event for a problem of the VipAddress with this UID.
     fn is_news(&mut self, uid: Option<&str>, reason: &str, now: Instant) -> bool {
         let problem = (uid.unwrap_or_default().to_owned(), reason.to_owned());
