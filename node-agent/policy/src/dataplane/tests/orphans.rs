@@ -129,91 +129,96 @@ fn expect(prober: &mut Prober, network: &Network, is_open: bool, when: &str) {
     prober.expect(network, &flows, when);
 }
 
-#[test]
-fn a_pod_opens_only_when_a_server_says_that_it_exists() {
+/// Runs `scenario` on a node of its own. An agent leaves its table, by which the next one judges its saved rules.
+fn on_new_node(scenario: impl AsyncFnOnce(&Network, &mut Prober) + Send) {
     let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async |case, pods, is_open| {
-        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
-        Checkpoints::new(directory.path()).rules.save(&[part().spec]).unwrap();
-        let agent = Agent::start(directory.path(), &api);
-
-        api.until_retried().await;
-        expect(&mut prober, &network, false, "no answer");
-        api.pods.send_replace(Some(pods));
-        until("the new rules", || agent.is_in_sync()).await;
-        expect(&mut prober, &network, is_open, case);
-        agent.stop().await;
-
-        let agent = Agent::start(directory.path(), &api);
-        until("the rules after a restart", || agent.is_in_sync()).await;
-        expect(&mut prober, &network, is_open, &format!("{case}, and the agent has restarted"));
-        agent.gate.set_attachments(PODS[1..].iter().copied().map(attachment).collect());
-        until("no saved orphan", || Checkpoints::new(directory.path()).orphans.load().unwrap().is_empty())
-            .await;
-        agent.stop().await;
-    };
     network.node.run(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(scenario("its policy was deleted", vec![pod("pod-2")], true));
-        runtime.block_on(scenario("it was deleted", Vec::new(), false));
-        runtime.block_on(scenario("another pod has its name", vec![pod("other")], false));
+        runtime.block_on(scenario(&network, &mut prober));
         Ok(())
     });
+}
+
+#[test]
+fn a_pod_opens_only_when_a_server_says_that_it_exists() {
+    let scenario = |case, pods, is_open| {
+        on_new_node(async |network, prober| {
+            let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+            Checkpoints::new(directory.path()).rules.save(&[part().spec]).unwrap();
+            let agent = Agent::start(directory.path(), &api);
+
+            api.until_retried().await;
+            expect(prober, network, false, "no answer");
+            api.pods.send_replace(Some(pods));
+            until("the new rules", || agent.is_in_sync()).await;
+            expect(prober, network, is_open, case);
+            agent.stop().await;
+
+            let agent = Agent::start(directory.path(), &api);
+            until("the rules after a restart", || agent.is_in_sync()).await;
+            expect(prober, network, is_open, &format!("{case}, and the agent has restarted"));
+            agent.gate.set_attachments(PODS[1..].iter().copied().map(attachment).collect());
+            until("no saved orphan", || {
+                Checkpoints::new(directory.path()).orphans.load().unwrap().is_empty()
+            })
+            .await;
+            agent.stop().await;
+        })
+    };
+    scenario("its policy was deleted", vec![pod("pod-2")], true);
+    scenario("it was deleted", Vec::new(), false);
+    scenario("another pod has its name", vec![pod("other")], false);
 }
 
 #[test]
 fn an_orphan_stays_closed_when_the_saved_state_is_damaged() {
-    let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async |files: &[&str]| {
-        let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
-        let checkpoints = Checkpoints::new(directory.path());
-        checkpoints.rules.save(&[part().spec]).unwrap();
-        let others: Vec<_> = PODS[1..].iter().map(|number| pod(&format!("pod-{number}"))).collect();
-        let mut expect_only_the_orphan_closed = |when: &str| {
-            let flows = [
-                (flow("10.42.0.3", "10.42.0.2", "TCP/80"), false),
-                (flow("10.42.0.3", "10.42.0.4", "TCP/80"), true),
-            ];
-            prober.expect(&network, &flows, &format!("{files:?}: {when}"));
-        };
-        api.pods.send_replace(Some(others.clone()));
-        let agent = Agent::start(directory.path(), &api);
-        until("the new rules", || agent.is_in_sync()).await;
-        agent.stop().await;
-
-        for file in files {
-            std::fs::write(directory.path().join(file), "\0\0\0").unwrap();
-        }
-        // The first restart gets no answer, and must leave the second one as much as it found.
-        for is_answered in [false, true] {
-            let api = FakeApi::default();
+    let scenario = |files: &[&str]| {
+        on_new_node(async |network, prober| {
+            let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
+            let checkpoints = Checkpoints::new(directory.path());
+            checkpoints.rules.save(&[part().spec]).unwrap();
+            let others: Vec<_> = PODS[1..].iter().map(|number| pod(&format!("pod-{number}"))).collect();
+            let mut expect_only_the_orphan_closed = |when: &str| {
+                let flows = [
+                    (flow("10.42.0.3", "10.42.0.2", "TCP/80"), false),
+                    (flow("10.42.0.3", "10.42.0.4", "TCP/80"), true),
+                ];
+                prober.expect(network, &flows, &format!("{files:?}: {when}"));
+            };
+            api.pods.send_replace(Some(others.clone()));
             let agent = Agent::start(directory.path(), &api);
-            api.until_retried().await;
-            agent.gate.set_attachments(PODS[..3].iter().copied().map(attachment).collect());
-            expect_only_the_orphan_closed("no answer");
-            if is_answered {
-                api.pods.send_replace(Some(others.clone()));
-                until("the listed rules", || agent.is_in_sync()).await;
-                expect_only_the_orphan_closed("a server has answered");
-            }
+            until("the new rules", || agent.is_in_sync()).await;
             agent.stop().await;
-        }
-        let orphans = checkpoints.orphans.load().unwrap();
-        assert_eq!(Vec::from_iter(orphans.iter().map(|orphan| &orphan.pod.uid)), ["pod-2"]);
+
+            for file in files {
+                std::fs::write(directory.path().join(file), "\0\0\0").unwrap();
+            }
+            // The first restart gets no answer, and must leave the second one as much as it found.
+            for is_answered in [false, true] {
+                let api = FakeApi::default();
+                let agent = Agent::start(directory.path(), &api);
+                api.until_retried().await;
+                agent.gate.set_attachments(PODS[..3].iter().copied().map(attachment).collect());
+                expect_only_the_orphan_closed("no answer");
+                if is_answered {
+                    api.pods.send_replace(Some(others.clone()));
+                    until("the listed rules", || agent.is_in_sync()).await;
+                    expect_only_the_orphan_closed("a server has answered");
+                }
+                agent.stop().await;
+            }
+            let orphans = checkpoints.orphans.load().unwrap();
+            assert_eq!(Vec::from_iter(orphans.iter().map(|orphan| &orphan.pod.uid)), ["pod-2"]);
+        })
     };
-    network.node.run(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(scenario(&["orphaned-pods.json"]));
-        runtime.block_on(scenario(&["network-policy.json"]));
-        runtime.block_on(scenario(&["network-policy.json", "orphaned-pods.json"]));
-        Ok(())
-    });
+    scenario(&["orphaned-pods.json"]);
+    scenario(&["network-policy.json"]);
+    scenario(&["network-policy.json", "orphaned-pods.json"]);
 }
 
 #[test]
 fn saved_rules_that_are_older_than_the_table_open_no_pod() {
-    let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async || {
+    on_new_node(async |network, prober| {
         let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
         api.has_part.send_replace(true);
         let agent = Agent::start(directory.path(), &api);
@@ -230,19 +235,14 @@ fn saved_rules_that_are_older_than_the_table_open_no_pod() {
             (flow("10.42.0.3", "10.42.0.2", "TCP/80"), false),
             (flow("10.42.0.3", "10.42.0.4", "TCP/80"), true),
         ];
-        prober.expect(&network, &flows, "a server has answered");
+        prober.expect(network, &flows, "a server has answered");
         agent.stop().await;
-    };
-    network.node.run(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
-        Ok(())
     });
 }
 
 #[test]
 fn current_saved_rules_let_a_pod_start_without_a_server() {
-    let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async || {
+    on_new_node(async |network, prober| {
         let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
         api.has_part.send_replace(true);
         let agent = Agent::start(directory.path(), &api);
@@ -252,19 +252,14 @@ fn current_saved_rules_let_a_pod_start_without_a_server() {
         let agent = Agent::start(directory.path(), &FakeApi::default());
         let restarted = serde_json::from_value(pod("pod-2")).unwrap();
         agent.gate.admit(Some(&restarted), &attachment(2).addresses).await.unwrap();
-        expect(&mut prober, &network, false, "the saved rules");
+        expect(prober, network, false, "the saved rules");
         agent.stop().await;
-    };
-    network.node.run(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
-        Ok(())
     });
 }
 
 #[test]
 fn after_a_boot_a_damaged_file_of_orphans_delays_no_pod() {
-    let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async || {
+    on_new_node(async |network, prober| {
         let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
         let file = directory.path().join("orphaned-pods.json");
         Checkpoints::new(directory.path()).rules.save(&[part().spec]).unwrap();
@@ -272,20 +267,15 @@ fn after_a_boot_a_damaged_file_of_orphans_delays_no_pod() {
         let agent = Agent::start(directory.path(), &api);
 
         api.until_retried().await;
-        expect(&mut prober, &network, false, "the saved rules");
+        expect(prober, network, false, "the saved rules");
         assert!(!file.exists());
         agent.stop().await;
-    };
-    network.node.run(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
-        Ok(())
     });
 }
 
 #[test]
 fn the_node_is_not_in_sync_while_newer_rules_wait() {
-    let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async || {
+    on_new_node(async |network, prober| {
         let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
         api.has_part.send_replace(true);
         let agent = Agent::start(directory.path(), &api);
@@ -294,22 +284,17 @@ fn the_node_is_not_in_sync_while_newer_rules_wait() {
         api.has_part.send_replace(false);
         api.until_retried().await;
         assert!(!agent.is_in_sync());
-        expect(&mut prober, &network, false, "no answer");
+        expect(prober, network, false, "no answer");
         api.pods.send_replace(Some(vec![pod("pod-2")]));
         until("the new rules", || agent.is_in_sync()).await;
-        expect(&mut prober, &network, true, "its policy was deleted");
+        expect(prober, network, true, "its policy was deleted");
         agent.stop().await;
-    };
-    network.node.run(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
-        Ok(())
     });
 }
 
 #[test]
 fn a_failed_save_of_an_orphan_is_repeated() {
-    let (network, mut prober) = (Network::new(false), Prober::default());
-    let mut scenario = async || {
+    on_new_node(async |network, prober| {
         let (directory, api) = (tempfile::tempdir().unwrap(), FakeApi::default());
         let (checkpoints, file) =
             (Checkpoints::new(directory.path()), directory.path().join("orphaned-pods.json"));
@@ -319,14 +304,10 @@ fn a_failed_save_of_an_orphan_is_repeated() {
         api.pods.send_replace(Some(Vec::new()));
         let agent = Agent::start(directory.path(), &api);
         until("the new rules", || agent.is_in_sync()).await;
-        expect(&mut prober, &network, false, "it is not saved");
+        expect(prober, network, false, "it is not saved");
 
         std::fs::remove_dir(&file).unwrap();
         until("the saved orphan", || checkpoints.orphans.load().is_ok_and(|pods| pods.len() == 1)).await;
         agent.stop().await;
-    };
-    network.node.run(|| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(scenario());
-        Ok(())
     });
 }
