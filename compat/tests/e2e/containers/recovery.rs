@@ -186,7 +186,8 @@ mod long {
             ensure!(std::fs::read_to_string(cluster.lab.log(Role::Agent, &NODE))?.contains(warning));
             Ok(())
         })?;
-        on_node(cluster, &format!("umount {file}")).map(drop)
+        // The agent has the file open while it syncs it.
+        eventually("the unmount", || on_node(cluster, &format!("umount {file}"))).map(drop)
     }
 
     #[tokio::test]

@@ -392,7 +392,8 @@ mod long {
             std::fs::write(&file, content)?;
             lab.start(&NODE_1).await?;
             std::thread::sleep(4 * FAULT);
-            ensure!(get(&pod, FAR)? == RED, "an older {} has released the pod", file.display());
+            let source = within(START_TIMEOUT, "an answer", || get(&pod, FAR))?;
+            ensure!(source == RED, "an older {} has released the pod", file.display());
             exchange(&ends).with_context(|| file.display().to_string())?;
             lab.revive_server().await?;
             within(START_TIMEOUT, "the file to be replaced", || {
