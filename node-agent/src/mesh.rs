@@ -125,7 +125,7 @@ async fn begin(means: &Means) -> anyhow::Result<(ground::Ground, scout::Scout)> 
     overlay.allow_forwarding().await?;
     tracing::info!(key = %key.public(), carrier = %plane.carrier(), "in the mesh");
     let scout = scout::Scout::open(&key, means.port)?;
-    Ok((ground::Ground::open(plane, overlay, key).await?, scout))
+    Ok((ground::Ground::open(plane, overlay, key, means.port).await?, scout))
 }
 
 fn settings(state_dir: &Path) -> anyhow::Result<Settings> {

@@ -32,8 +32,13 @@ impl Ground {
         plane: Box<dyn DataPlane>,
         overlay: Overlay,
         key: KeyPair,
+        port: u16,
     ) -> anyhow::Result<Self> {
-        let inherited = Some(plane.observe().await?).filter(|device| !device.peers.is_empty());
+        let device = plane.observe().await?;
+        // An agent that has removed its last peer leaves the port and the filter. A new device may have that port by chance.
+        let is_configured =
+            !device.peers.is_empty() || device.port == port && overlay.relayed().await?.is_some();
+        let inherited = is_configured.then_some(device);
         Ok(Self { plane, overlay, key, laid: None, filter: None, routes_dns: true, inherited })
     }
 

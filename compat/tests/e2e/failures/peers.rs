@@ -231,13 +231,45 @@ mod long {
         lab.kill(Role::Agent, &RELAY)?;
         std::fs::write(&file, older)?;
         lab.start(&RELAY).await?;
-        // A device that gets no answer begins a new handshake after 15 s.
-        for _ in 0..5 {
-            all_closed(&[(&fixture.phone.network, fixture.servers[0], 80)])?;
-            std::thread::sleep(std::time::Duration::from_secs(4));
-        }
+        stays_out(&fixture.phone, fixture.servers[0])?;
         tablet.reaches(fixture.servers[0])?;
         cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_older_than_a_device_without_peers_adds_none() -> Result<()> {
+        let homes = [0, 0].map(|nodes| Home { nodes, ..Home::default() }).to_vec();
+        let cluster = start("peersalone", Layout { nodes: 1, homes, ..Layout::default() }).await?;
+        let lab = &cluster.lab;
+        cluster.kubectl.ok(&["label", "node", "node-1", "litek8s.dev/relay=true"])?;
+        let server = web_server(&cluster, "near", &RELAY)?[0];
+        let add = ["add", "phone"];
+        let configuration = peer(&cluster, &add)?.success(&add)?;
+        let phone = Device::start(&cluster, lab.add_host("phone", &CAFE, 200).await?, configuration)?;
+        phone.reaches(server)?;
+        await_checkpoint(&cluster, &RELAY)?;
+        let file = lab.state_dir(&RELAY).join("last-known-nodes.json");
+        let address = phone.addresses("Address")[0].to_string();
+        let older = eventually("the saved peer", || {
+            Some(std::fs::read_to_string(&file)?).filter(|saved| saved.contains(&address)).context("absent")
+        })?;
+        peer(&cluster, &["remove", "phone"])?.success(&["remove"])?;
+
+        lab.kill(Role::Apiserver, &Member::Server)?;
+        lab.kill(Role::Agent, &RELAY)?;
+        std::fs::write(&file, older)?;
+        lab.start(&RELAY).await?;
+        stays_out(&phone, server)?;
+        cluster.passed()
+    }
+
+    /// Tries for longer than the 15 s after which a device that gets no answer begins a new handshake.
+    fn stays_out(device: &Device, server: IpAddr) -> Result<()> {
+        for _ in 0..5 {
+            all_closed(&[(&device.network, server, 80)])?;
+            std::thread::sleep(std::time::Duration::from_secs(4));
+        }
+        Ok(())
     }
 
     #[tokio::test]
