@@ -9,6 +9,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use litek8s_machinery::cron::{self, Schedule};
 use litek8s_machinery::object::metadata;
+use litek8s_machinery::time::seconds_after;
 use litek8s_store::Object;
 use serde_json::{Value, json};
 
@@ -23,6 +24,12 @@ use crate::read::{self, list, text};
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// More missed start times than this cause a warning Event.
 const MANY: i64 = 100;
+/// A date that is further ahead counts as wrong. A machine without a battery, or with local time in its hardware clock,
+/// may start hours behind, and must not repeat those hours' Jobs.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(24);
+/// The longest starting deadline, in seconds, while the last start is dated in the future. It is short because the
+/// present clock may be the wrong one, and a past start time would then be run a second time.
+const SKEWED_DEADLINE: i64 = 60;
 
 /// A CronJob with its Jobs.
 struct CronJob<'a> {
@@ -56,6 +63,10 @@ impl CronJob<'_> {
     }
 }
 
+fn is_in_future(time: Timestamp, now: Timestamp) -> bool {
+    time.duration_since(now) > MAX_CLOCK_SKEW
+}
+
 /// The writes that a CronJob needs.
 pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
     if facts.failed.is_some() {
@@ -65,13 +76,13 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
     let jobs = controlled(facts, object, Kind::Job);
     let jobs = jobs.into_iter().filter_map(|object| Some(Run { object, value: read::value(object)? }));
     let cron = CronJob { object, value, jobs: jobs.collect() };
-    if let Some(action) = account(&cron) {
+    if let Some(action) = account(&cron, facts.now) {
         return vec![action].into();
     }
     if object.meta.is_terminating() {
         return Decision::nothing();
     }
-    let surplus = history::surplus(&cron);
+    let surplus = history::surplus(&cron, facts.now);
     if !surplus.is_empty() {
         return surplus.into();
     }
@@ -87,7 +98,7 @@ pub(crate) fn decide(facts: &Facts<'_>, object: &Arc<Object>) -> Decision {
 }
 
 /// Updates the status from the present Jobs.
-fn account(cron: &CronJob<'_>) -> Option<Action> {
+fn account(cron: &CronJob<'_>, now: Timestamp) -> Option<Action> {
     let mut changed = cron.value.clone();
     let status = metadata::object(&mut changed, "status");
     let known = list(&cron.value["status"]["active"]);
@@ -107,9 +118,9 @@ fn account(cron: &CronJob<'_>) -> Option<Action> {
     }
     status["active"] = json!(active);
     let won = cron.jobs.iter().filter(|job| job.end() == Some("Complete"));
-    let last = won.filter_map(|job| read::time(&job.value["status"]["completionTime"])).max();
-    if let Some(last) = last
-        && read::time(&status["lastSuccessfulTime"]).is_none_or(|known| last > known)
+    let past = |time: &Value| read::time(time).filter(|time| !is_in_future(*time, now));
+    if let Some(last) = won.filter_map(|job| past(&job.value["status"]["completionTime"])).max()
+        && past(&status["lastSuccessfulTime"]).is_none_or(|known| last > known)
     {
         status["lastSuccessfulTime"] = json!(metadata::time(last));
     }
@@ -130,19 +141,22 @@ fn account(cron: &CronJob<'_>) -> Option<Action> {
 /// Creates the Job for the latest scheduled time that has passed, unless it exists already.
 fn start(facts: &Facts<'_>, cron: &CronJob<'_>, schedule: &Schedule, zone: &TimeZone) -> Decision {
     let mut decision = Decision::nothing();
-    if let Some(next) = schedule.next(facts.now) {
-        decision.requeue(next);
-    }
-    let status = &cron.value["status"];
-    let last = read::time(&status["lastScheduleTime"]);
+    let last = read::time(&cron.value["status"]["lastScheduleTime"]);
     let Some(mut after) = last.or_else(|| read::time(&cron.value["metadata"]["creationTimestamp"])) else {
         return decision;
     };
-    if let Some(seconds) = cron.spec()["startingDeadlineSeconds"].as_i64() {
-        let patience = facts.now.checked_sub(SignedDuration::from_secs(seconds));
-        after = after.max(patience.unwrap_or(Timestamp::MIN));
+    let mut deadline = cron.spec()["startingDeadlineSeconds"].as_i64().unwrap_or(i64::MAX);
+    if is_in_future(after, facts.now) {
+        (after, deadline) = (Timestamp::UNIX_EPOCH, deadline.min(SKEWED_DEADLINE));
     }
-    let Some((scheduled, missed)) = schedule.latest(after, facts.now) else { return decision };
+    let latest = schedule.latest(after, facts.now).map(|(time, _)| time);
+    // An `@every` schedule counts from its last time, not from this decision.
+    let next = schedule.next(latest.unwrap_or(after)).filter(|next| *next > facts.now);
+    if let Some(next) = next.or_else(|| schedule.next(facts.now)) {
+        decision.requeue(next);
+    }
+    let earliest = after.max(seconds_after(facts.now, deadline.saturating_neg()));
+    let Some(scheduled) = latest.filter(|time| *time > earliest) else { return decision };
     let name = format!("{}-{}", cron.object.key.name, scheduled.as_second().div_euclid(60));
     let policy = text(&cron.spec()["concurrencyPolicy"]);
     let is_there = cron.jobs.iter().any(|job| *job.object.key.name == *name);
@@ -160,7 +174,7 @@ fn start(facts: &Facts<'_>, cron: &CronJob<'_>, schedule: &Schedule, zone: &Time
     let mut changed = cron.value.clone();
     metadata::object(&mut changed, "status")["lastScheduleTime"] = json!(metadata::time(scheduled));
     let mut action = Action::status(Kind::CronJob, changed);
-    if missed > MANY {
+    if schedule.latest(earliest, facts.now).is_some_and(|(_, missed)| missed > MANY) {
         let why =
             "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
         action = action.with_event(Event::warning("TooManyMissedTimes", why));

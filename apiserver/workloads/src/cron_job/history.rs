@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use litek8s_store::Object;
 
-use super::{CronJob, Run};
+use super::{CronJob, Run, is_in_future};
 use crate::action::{Action, Event};
 use crate::kind::Kind;
-use crate::read::{self, text};
+use crate::read;
 
 /// Deletes a Job and its pods.
 pub(super) fn delete(job: &Arc<Object>) -> Action {
@@ -21,8 +22,9 @@ pub(super) fn delete(job: &Arc<Object>) -> Action {
     }
 }
 
-/// Deletes the oldest finished Jobs beyond the limit, separately for successful and failed ones.
-pub(super) fn surplus(cron: &CronJob<'_>) -> Vec<Action> {
+/// Deletes the oldest finished Jobs beyond the limit, separately for successful and failed ones. A Job with a date in
+/// the future counts as older than the others.
+pub(super) fn surplus(cron: &CronJob<'_>, now: Timestamp) -> Vec<Action> {
     let mut actions = Vec::new();
     for (end, limit) in [("Complete", "successfulJobsHistoryLimit"), ("Failed", "failedJobsHistoryLimit")] {
         let Some(limit) = cron.spec()[limit].as_i64() else { continue };
@@ -32,8 +34,9 @@ pub(super) fn surplus(cron: &CronJob<'_>) -> Vec<Action> {
             .filter(|job| job.end() == Some(end) && !job.object.meta.is_terminating())
             .collect();
         over.sort_by_key(|job| {
-            let started = text(&job.value["status"]["startTime"]);
-            (started.is_empty(), started.to_owned(), job.object.key.name.clone())
+            let started = read::time(&job.value["status"]["startTime"]);
+            let is_past = started.is_some_and(|time| !is_in_future(time, now));
+            (started.is_none(), is_past, started, job.object.key.name.clone())
         });
         let surplus = over.len().saturating_sub(read::size(limit));
         actions.extend(over.into_iter().take(surplus).map(|job| delete(job.object)));

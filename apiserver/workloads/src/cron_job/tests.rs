@@ -135,6 +135,61 @@ fn old_jobs_go_by_their_end() {
 }
 
 #[test]
+fn an_interval_counts_from_the_last_start_also_with_a_deadline() {
+    for deadline in [json!(null), json!(20)] {
+        let mut world = world(json!({"schedule": "@every 5m", "startingDeadlineSeconds": deadline}));
+        for number in 0..3 {
+            world.pass(if number == 0 { 300 } else { 200 });
+            assert_eq!(world.names(Kind::Job).last(), Some(&name(number)), "{deadline}");
+            world.pass(100);
+            end(&mut world, &name(number), "Complete");
+        }
+    }
+}
+
+const YEAR: i64 = 365 * 24 * 3600;
+
+/// Sets the clock, after which the server syncs every object.
+fn jump(world: &mut World, seconds: i64) {
+    world.now += jiff::SignedDuration::from_secs(seconds);
+    world.edit(Kind::CronJob, "report", |cron| {
+        cron["metadata"]["labels"] = json!({"jump": seconds.to_string()})
+    });
+    world.settle();
+}
+
+#[test]
+fn a_clock_that_was_a_year_ahead_stops_no_schedule() {
+    for schedule in ["*/5 * * * *", "@every 5m"] {
+        let mut world = world(json!({"schedule": schedule, "successfulJobsHistoryLimit": 1}));
+        jump(&mut world, YEAR);
+        end(&mut world, &name(YEAR / 300 - 1), "Complete");
+        jump(&mut world, 100 - YEAR);
+        assert_eq!(world.names(Kind::Job).len(), 1, "{schedule}");
+        world.pass(200);
+        end(&mut world, &name(0), "Complete");
+        assert_eq!(world.names(Kind::Job), [name(0)], "{schedule}");
+        assert_eq!(status(&world)["lastScheduleTime"], "2024-01-01T00:05:00Z");
+        assert_eq!(status(&world)["lastSuccessfulTime"], "2024-01-01T00:05:00Z");
+    }
+}
+
+#[test]
+fn a_clock_that_is_behind_for_hours_or_between_two_starts_repeats_no_job() {
+    let mut world = world(json!({"schedule": "0 * * * *", "successfulJobsHistoryLimit": 0}));
+    world.pass(3 * 3600);
+    world.names(Kind::Job).iter().for_each(|name| end(&mut world, name, "Complete"));
+    let before = status(&world);
+    assert_eq!(before["lastScheduleTime"], "2024-01-01T03:00:00Z");
+    for (seconds, duration) in [(-120, 600), (-14 * 3600, 7200), (600 - YEAR, 1800)] {
+        jump(&mut world, seconds);
+        world.pass(duration);
+        jump(&mut world, -seconds - duration);
+        assert_eq!((world.names(Kind::Job), status(&world)), (Vec::new(), before.clone()), "{seconds}");
+    }
+}
+
+#[test]
 fn the_time_zone_counts() {
     let mut world = world(json!({"schedule": "0 1 * * *", "timeZone": "Europe/Berlin"}));
     world.settle();
