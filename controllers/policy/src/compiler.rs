@@ -11,6 +11,7 @@ mod parts;
 mod pods;
 mod policies;
 mod ranges;
+mod shards;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,8 @@ use litek8s_crds::Selector;
 use litek8s_crds::policy::{Id, Members, Port, Protocol};
 use serde::Serialize;
 
-use super::parts::{Content, Item};
+use super::parts::{Content, Item, Items};
+use super::shards::{Shard, Shards};
 use crate::objects::{self, Labels};
 
 /// The node of endpoints that are not pods.
@@ -71,7 +72,8 @@ struct Member {
 #[derive(Debug, Default)]
 pub(super) struct Group {
     members: BTreeMap<Key, Member>,
-    by_uid: OnceLock<Vec<Arc<Item>>>,
+    /// With the shards for which it was rendered.
+    by_uid: Option<(Shards, Items)>,
     by_address: OnceLock<Vec<Arc<Item>>>,
 }
 
@@ -198,6 +200,10 @@ impl Index {
         self.memberships.groups.get(node)
     }
 
+    pub(super) fn groups_on_mut(&mut self, node: &str) -> impl Iterator<Item = (&Id, &mut Group)> {
+        self.memberships.groups.get_mut(node).into_iter().flatten()
+    }
+
     pub(super) fn group(&self, id: Id, node: &str) -> Option<&Group> {
         self.groups_on(node)?.get(&id)
     }
@@ -275,7 +281,7 @@ impl Memberships {
         if old != member.as_ref() {
             let has_addresses = old.into_iter().chain(&member).any(|member| !member.addresses.is_empty());
             self.changes.insert(Change { set: id, node: node.to_owned(), has_addresses });
-            (group.by_uid, group.by_address) = (OnceLock::new(), OnceLock::new());
+            (group.by_uid, group.by_address) = (None, OnceLock::new());
             match member {
                 Some(member) => group.members.insert(key.clone(), member),
                 None => group.members.remove(key),
@@ -310,34 +316,43 @@ impl Group {
     }
 
     /// The members as their own node gets them.
-    pub(super) fn by_uid(&self, set: Id) -> &[Arc<Item>] {
-        self.by_uid.get_or_init(|| {
-            let members = |port, pods| Members { set, port, pods, addresses: Vec::new() };
-            self.items(|member| std::slice::from_ref(&member.uid), members)
-        })
+    pub(super) fn by_uid(&mut self, set: Id, shards: &Shards) -> &Items {
+        self.by_uid.take_if(|(rendered, _)| rendered != shards);
+        let render = || {
+            let mut by_shard: BTreeMap<Shard, Vec<&Member>> = BTreeMap::new();
+            for member in self.members.values() {
+                by_shard.entry(shards.find(&member.uid)).or_default().push(member);
+            }
+            let entry = |port, pods| Members { set, port, pods, addresses: Vec::new() };
+            let items = by_shard.into_iter().map(|(shard, members)| {
+                (shard, items(members, |member| std::slice::from_ref(&member.uid), entry))
+            });
+            (shards.clone(), items.collect())
+        };
+        &self.by_uid.get_or_insert_with(render).1
     }
 
     /// The members as other nodes get them.
     pub(super) fn by_address(&self, set: Id) -> &[Arc<Item>] {
         self.by_address.get_or_init(|| {
-            let members = |port, addresses| Members { set, port, pods: Vec::new(), addresses };
-            self.items(|member| member.addresses.as_slice(), members)
+            let entry = |port, addresses| Members { set, port, pods: Vec::new(), addresses };
+            items(self.members.values(), |member| member.addresses.as_slice(), entry)
         })
     }
+}
 
-    fn items<T: Clone>(
-        &self,
-        values: impl Fn(&Member) -> &[T],
-        members: impl Fn(Option<Port>, Vec<T>) -> Members,
-    ) -> Vec<Arc<Item>> {
-        let mut by_port: BTreeMap<Option<Port>, Vec<T>> = BTreeMap::new();
-        for member in self.members.values() {
-            for &port in &member.ports {
-                by_port.entry(port).or_default().extend_from_slice(values(member));
-            }
+fn items<'a, T: Clone>(
+    members: impl IntoIterator<Item = &'a Member>,
+    values: impl Fn(&Member) -> &[T],
+    entry: impl Fn(Option<Port>, Vec<T>) -> Members,
+) -> Vec<Arc<Item>> {
+    let mut by_port: BTreeMap<Option<Port>, Vec<T>> = BTreeMap::new();
+    for member in members {
+        for &port in &member.ports {
+            by_port.entry(port).or_default().extend_from_slice(values(member));
         }
-        let pieces =
-            by_port.iter().flat_map(|(&port, all)| all.chunks(ITEM_MEMBERS).map(move |some| (port, some)));
-        pieces.map(|(port, some)| Item::new(Content::Members(members(port, some.to_vec())))).collect()
     }
+    let pieces =
+        by_port.iter().flat_map(|(&port, all)| all.chunks(ITEM_MEMBERS).map(move |some| (port, some)));
+    pieces.map(|(port, some)| Item::new(Content::Members(entry(port, some.to_vec())))).collect()
 }

@@ -3,11 +3,10 @@
 //! One pod can change an object of every node, so a plan looks only at the objects that changed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use litek8s_crds::policy::{Id, NodePolicy, NodePolicySpec};
 
-use super::parts::{self, Chunk, Item, Part};
+use super::parts::{self, Chunk, Items, Part};
 use crate::objects;
 
 /// How many changes are remembered until the node acknowledges one. A later one covers those before it.
@@ -40,7 +39,7 @@ struct Stored {
 pub(super) struct Ledger {
     desired: BTreeMap<String, Chunk>,
     /// The names of the desired objects of each part.
-    names: BTreeMap<Part, Vec<String>>,
+    names: BTreeMap<Part, BTreeSet<String>>,
     /// The sum of the desired digests.
     state: Id,
     stored: BTreeMap<String, Stored>,
@@ -78,12 +77,12 @@ impl Ledger {
         self.of_last_change().find_map(|stored| stored.error.as_ref())
     }
 
-    pub(super) fn set_desired(&mut self, node: &str, part: Part, items: Vec<Arc<Item>>) {
-        let chunks = Chunk::cut(node, &part, items);
-        let names: Vec<String> = chunks.iter().map(|(name, _)| name.clone()).collect();
+    pub(super) fn set_desired(&mut self, node: &str, part: Part, items: Items) {
+        let chunks: BTreeMap<String, Chunk> =
+            items.into_iter().flat_map(|(shard, items)| Chunk::cut(node, &part, shard, items)).collect();
+        let names: BTreeSet<String> = chunks.keys().cloned().collect();
         let before = if names.is_empty() { self.names.remove(&part) } else { self.names.insert(part, names) };
-        // The number in a chunk's name is its position, so only the last names can be gone.
-        for name in before.into_iter().flatten().skip(chunks.len()) {
+        for name in before.into_iter().flatten().filter(|name| !chunks.contains_key(name)) {
             self.replace_desired(&name, None);
         }
         for (name, chunk) in chunks {

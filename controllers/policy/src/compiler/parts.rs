@@ -1,5 +1,6 @@
 //! How compiled content is cut into NodePolicy objects, and how those are named and compared.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::index::NO_NODE;
+use super::shards::Shard;
 
 /// An object is closed when the next item would take it beyond this many bytes. Only a single policy can be larger; at
 /// `MAX_ENTRIES` it has about 1.1 MB, and an API server stores 1.5 MiB.
@@ -59,6 +61,9 @@ impl Item {
     }
 }
 
+/// The items of one part. Only [`Part::Pods`] has other shards than 0.
+pub(super) type Items = BTreeMap<Shard, Vec<Arc<Item>>>;
+
 /// The content of one object.
 #[derive(Debug)]
 pub(super) struct Chunk {
@@ -68,8 +73,8 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    /// Cuts the items of one part of `node` into objects, and names them.
-    pub(super) fn cut(node: &str, part: &Part, items: Vec<Arc<Item>>) -> Vec<(String, Chunk)> {
+    /// Cuts the items of one shard of a part of `node` into objects, and names them.
+    pub(super) fn cut(node: &str, part: &Part, shard: Shard, items: Vec<Arc<Item>>) -> Vec<(String, Chunk)> {
         let mut chunks: Vec<Vec<Arc<Item>>> = Vec::new();
         let mut bytes = 0;
         for item in items {
@@ -83,9 +88,10 @@ impl Chunk {
             }
         }
         let prefix: String = node.chars().take(NAME_PREFIX).collect();
-        let named = chunks.into_iter().enumerate().map(|(index, items)| {
+        let named = (0..).zip(chunks).map(|(index, items): (u64, _)| {
+            let position = u64::from(shard) << u32::BITS | index;
             let name =
-                format!("{}-{}", prefix.trim_end_matches('.'), digest(&(node, part.to_string(), index)));
+                format!("{}-{}", prefix.trim_end_matches('.'), digest(&(node, part.to_string(), position)));
             (name, Chunk { part: part.clone(), digest: items.iter().map(|item| item.digest).sum(), items })
         });
         named.collect()

@@ -8,7 +8,8 @@ use litek8s_crds::policy::{Id, LocalPod, PolicyRef};
 use super::Compiler;
 use super::index::Key;
 use super::ledger::Ledger;
-use super::parts::{Content, Item, Part};
+use super::parts::{Content, Item, Items, Part};
+use super::shards::Shards;
 
 /// The compiler's state for one node. Times are values of the compiler's clock.
 #[derive(Debug, Default)]
@@ -49,9 +50,9 @@ impl Compiler {
         let stale = self.views.get_mut(node).map(|view| std::mem::take(&mut view.stale));
         for part in stale.into_iter().flatten() {
             let items = match &part {
-                Part::Policies => self.policy_items(node),
+                Part::Policies => Items::from([(0, self.policy_items(node))]),
                 Part::Pods => self.pod_items(node),
-                Part::Peers(other) => self.peer_items(node, other),
+                Part::Peers(other) => Items::from([(0, self.peer_items(node, other))]),
             };
             self.view(node).ledger.set_desired(node, part, items);
         }
@@ -78,9 +79,10 @@ impl Compiler {
         items
     }
 
-    fn pod_items(&mut self, node: &str) -> Vec<Arc<Item>> {
-        let Some(view) = self.views.get(node) else { return Vec::new() };
-        let (mut items, mut admitted, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
+    /// A pod and its memberships are in one shard, so that its change is one write.
+    fn pod_items(&mut self, node: &str) -> Items {
+        let Some(view) = self.views.get(node) else { return Items::new() };
+        let (mut listed, mut admitted, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
         for (key, pod) in &view.pods {
             let (Some(record), Some((endpoint, sets))) = (self.pods.get(key), self.index.endpoint(key))
             else {
@@ -105,11 +107,15 @@ impl Compiler {
                     admitted: is_admitted,
                 }))
             });
-            items.push(item.clone());
+            listed.push((endpoint.uid.as_str(), item));
         }
-        for (&id, group) in self.index.groups_on(node).into_iter().flatten() {
-            if view.sets.contains_key(&id) {
-                items.extend_from_slice(group.by_uid(id));
+        let (shards, mut items) = (Shards::new(listed.iter().map(|(uid, _)| *uid)), Items::new());
+        for (uid, item) in listed {
+            items.entry(shards.find(uid)).or_default().push(item.clone());
+        }
+        for (&id, group) in self.index.groups_on_mut(node).filter(|(id, _)| view.sets.contains_key(id)) {
+            for (&shard, members) in group.by_uid(id, &shards) {
+                items.entry(shard).or_default().extend_from_slice(members);
             }
         }
         self.view(node).admitted = admitted;

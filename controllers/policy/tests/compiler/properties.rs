@@ -6,11 +6,14 @@ use litek8s_crds::policy::{NodeRules, PolicyRef, Port, Protocol};
 use litek8s_policy_compiler::model::{Connection, Model, Reason};
 use litek8s_policy_compiler::random::{self, Random, Shape};
 use litek8s_policy_compiler::{Cluster, node_addresses, pod_addresses};
+use serde_json::json;
 
 use crate::wire::Nodes;
 use crate::world::World;
 
 const SHAPE: Shape = Shape { nodes: 3, pods: 9, policies: 5, cluster_policies: 2 };
+/// Each node has its pods in several objects.
+const CROWDED: Shape = Shape { pods: 150, ..SHAPE };
 const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
 
 fn dropping(reason: &Reason) -> Option<&PolicyRef> {
@@ -55,7 +58,7 @@ fn compare(cluster: &Cluster, nodes: &Nodes, connections: usize, seed: u64) -> u
 fn the_nodes_judge_as_the_model_does() {
     let (seeds, connections) = (40_u64, 200);
     let denied = (0..seeds).map(|seed| {
-        let cluster = random::cluster(seed, &SHAPE);
+        let cluster = random::cluster(seed, if seed % 10 == 0 { &CROWDED } else { &SHAPE });
         compare(&cluster, &Nodes::of(&cluster.compile()), connections, seed)
     });
     let percent = denied.sum::<usize>() * 100 / (connections * usize::try_from(seeds).unwrap());
@@ -150,10 +153,42 @@ fn changes_lead_to_what_a_compilation_from_scratch_gives() {
 }
 
 #[test]
+fn a_pod_rewrites_few_others_while_its_node_fills_and_empties() {
+    let mut cluster = random::cluster(0, &Shape { nodes: 1, pods: 110, policies: 4, cluster_policies: 0 });
+    let all = json!({"metadata": {"name": "all"}, "spec": {"tier": "Baseline", "priority": 0,
+        "subject": {"namespaces": {}}, "ingress": [{"action": "Deny", "from": [{"namespaces": {}}]}]}});
+    cluster.cluster_policies.push(serde_json::from_value(all).unwrap());
+    let pods = std::mem::take(&mut cluster.pods);
+    let (mut world, mut writes) = (World::of(&cluster), 0);
+    for (step, pod) in pods.iter().chain(&pods).enumerate() {
+        if step < pods.len() {
+            world.compiler.set_pod(pod);
+            cluster.pods.push(pod.clone());
+        } else {
+            world.compiler.remove_pod(&cluster.pods.remove(0));
+        }
+        let before = world.rules("node-0").unwrap().serial;
+        writes += world.settle().iter().filter(|part| *part == "node-0: pods").count();
+        let written = world.stored.values().filter(|object| object.spec.serial > before);
+        assert!(written.map(|object| object.spec.pods.len()).sum::<usize>() <= 17, "step {step}");
+        assert_eq!(world.rules("node-0").unwrap().pods.len(), cluster.pods.len(), "step {step}");
+        if step % 20 == 10 {
+            let fresh = World::of(&cluster);
+            assert_eq!(timeless(world.rules("node-0")), timeless(fresh.rules("node-0")), "step {step}");
+            world.restart(&cluster);
+            assert_eq!(world.settle(), [""; 0], "step {step}: a restart wrote");
+        }
+    }
+    assert!(writes < 2 * pods.len() * 9 / 8, "{writes} writes");
+    assert!(world.stored.is_empty(), "{:?}", world.stored);
+}
+
+#[test]
 fn a_node_sees_the_old_state_or_the_new_one_wherever_the_writes_stop() {
     for seed in 0..12 {
         let mut random = Random(seed);
-        let clusters = [random::cluster(seed, &SHAPE), random::cluster(seed + 1000, &SHAPE)];
+        let shape = |remainder| if seed % 4 == remainder { &CROWDED } else { &SHAPE };
+        let clusters = [random::cluster(seed, shape(0)), random::cluster(seed + 1000, shape(1))];
         let states = clusters.each_ref().map(|cluster| timeless(World::of(cluster).rules("node-0")));
         let mut world = World::of(&clusters[0]);
         world.restart(&clusters[1]);
