@@ -52,7 +52,7 @@ pub(crate) fn policy_compiler(report: &mut Report) -> anyhow::Result<()> {
     report.add("largest object", largest as f64 / 1024.0, "KiB", Target::AtMost(1536.0), None);
 
     for (what, is_monitor) in [("a pod gets a new address", false), ("so does a peer of every node", true)] {
-        let (mut took, mut written) = (Latencies::default(), 0);
+        let (mut took, mut written, mut own_bytes) = (Latencies::default(), 0, 0);
         for run in 1..=RUNS {
             let app = if is_monitor { MONITOR } else { 1 + random.below(APPS - 1) };
             let number = app + APPS * random.below(PODS / APPS);
@@ -62,13 +62,21 @@ pub(crate) fn policy_compiler(report: &mut Report) -> anyhow::Result<()> {
                 .filter(|&other| is_monitor || other == number || talks(other % APPS).contains(&app))
                 .map(|other| format!("node-{}", nodes[other]))
                 .collect();
-            ensure!(puts.iter().eq(&concerned), "written to {puts:?}, and it concerns {concerned:?}");
+            let targets: Vec<&String> = puts.iter().map(|(node, _)| node).collect();
+            ensure!(
+                targets.iter().copied().eq(&concerned),
+                "written to {targets:?}, and it concerns {concerned:?}"
+            );
             took.record(time);
             written += puts.len();
+            let own = format!("node-{}", nodes[number]);
+            own_bytes += puts.iter().find(|(node, _)| *node == own).map_or(0, |(_, bytes)| *bytes);
         }
         report.add(format!("{what}: p50"), took.percentile(50), "ms", Target::None, None);
         report.add(format!("{what}: p99"), took.percentile(99), "ms", Target::AtMost(5.0), None);
         report.add(format!("{what}: nodes written to"), written as f64 / RUNS as f64, "", Target::None, None);
+        let own = own_bytes as f64 / RUNS as f64 / 1024.0;
+        report.add(format!("{what}: written to its own node"), own, "KiB", Target::None, None);
     }
     Ok(())
 }
@@ -81,8 +89,8 @@ struct Api {
 }
 
 impl Api {
-    /// Returns the time from a change to having all its writes, and the node of each object that was put.
-    fn change(&mut self, change: impl FnOnce(&mut Compiler)) -> (Duration, Vec<String>) {
+    /// Returns the time from a change to having all its writes, and the node and size of each object that was put.
+    fn change(&mut self, change: impl FnOnce(&mut Compiler)) -> (Duration, Vec<(String, usize)>) {
         let begin = Instant::now();
         change(&mut self.compiler);
         let dirty = self.compiler.take_dirty();
@@ -96,7 +104,7 @@ impl Api {
             object.metadata.resource_version = Some(self.revision.to_string());
             object.status = Some(NodePolicyStatus { applied: Some(object.spec.serial), error: None });
             self.compiler.set_stored(&object);
-            nodes.push(object.spec.node.clone());
+            nodes.push((object.spec.node.clone(), json!(object).to_string().len()));
             self.stored.insert(object.metadata.name.clone().unwrap_or_default(), *object);
         }
         self.compiler.take_dirty();
