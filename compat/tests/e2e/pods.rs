@@ -83,7 +83,47 @@ async fn pods_run_by_command_line_talk_at_their_addresses() -> Result<()> {
     client.stop()?;
     let pods = cluster.kubectl.ok(&["get", "pods", "-o", "name"])?;
     ensure!(pods.is_empty(), "{pods}");
-    ensure!(left(&cluster)?.is_empty(), "{}", left(&cluster)?);
+    ensure!(left(&cluster)?.trim() == "litek8s0", "{}", left(&cluster)?);
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn packets_for_an_ended_pod_reach_neither_other_pods_nor_the_router() -> Result<()> {
+    let cluster = Cluster::up("podended", 1).await?;
+    let [web, other] = ["web", "other"].map(|name| RunningPod::start(&cluster.lab, &NODE, name));
+    let (web, other) = (web?, other?);
+    let address = web.address.to_string();
+    ensure!(cluster.answer(&NODE, &format!("http://{address}/"))? == "web");
+    let neighbour = || cluster.run(&NODE, &["ip", "neighbour", "show", &address]);
+    ensure!(neighbour()?.contains("lladdr"));
+    web.stop()?;
+    ensure!(!neighbour()?.contains("lladdr"), "the bridge floods the pod's packets");
+
+    let is_routed_to_bridge = || {
+        let route = cluster.run(&NODE, &["ip", "route", "get", &address])?;
+        ensure!(route.contains("dev litek8s0"), "{route}");
+        Ok(())
+    };
+    other.stop()?;
+    is_routed_to_bridge()?;
+
+    // The next pod finds the bridge, and gets its tables again.
+    let (next, _outside) =
+        (RunningPod::start(&cluster.lab, &NODE, "next")?, cluster.responder(&Member::Outside, 8080)?);
+    ensure!(cluster.answer(&next.member, "http://192.0.2.254:8080/client")? == "192.0.2.1");
+    next.stop()?;
+
+    cluster.lab.reboot(&NODE).await?;
+    eventually("the route after a boot", is_routed_to_bridge)?;
+
+    // Another node gets the network.
+    let all = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "all"}, "spec": {"podCIDR": "10.42.0.0/16"}});
+    cluster.kubectl.apply(&all.to_string())?;
+    cluster.kubectl.ok(&["delete", "node", "node-1"])?;
+    eventually("the bridge's removal", || {
+        ensure!(left(&cluster)?.is_empty());
+        Ok(())
+    })?;
     cluster.passed()
 }
 
@@ -226,7 +266,7 @@ async fn the_network_plugin_speaks_cni() -> Result<()> {
         second.done("DEL", "b", none())?;
         first.done("DEL", "a", none())?;
     }
-    ensure!(left(&cluster)?.is_empty(), "{}", left(&cluster)?);
+    ensure!(left(&cluster)?.trim() == "litek8s0", "{}", left(&cluster)?);
     let tables = cluster.run(&NODE, &["nft", "list", "tables"])?;
     ensure!(!tables.contains("litek8s-pods"), "{tables}");
     let again = first.done("ADD", "a", json!({"cniVersion": "1.0.0"}))?;
@@ -239,5 +279,7 @@ async fn the_network_plugin_speaks_cni() -> Result<()> {
     cluster.kubectl.ok(&["delete", "node", "node-1"])?;
     eventually("the plugin to have no network", || first.refused("STATUS", "", none()))?;
     ensure!(second.refused("ADD", "b", none())? == 50);
+    first.done("DEL", "a", none())?;
+    ensure!(left(&cluster)?.is_empty(), "{}", left(&cluster)?);
     cluster.passed()
 }

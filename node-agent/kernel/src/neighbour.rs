@@ -15,10 +15,10 @@ use rtnetlink::packet_core::NLM_F_CREATE;
 use rtnetlink::packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::KernelError;
 use crate::error::tolerate;
 use crate::links::list_links;
 use crate::rtnl::Rtnl;
+use crate::{KernelError, Links};
 
 /// How often the neighbour table is read again, and the pause between two reads. Pods answer within microseconds.
 const LOOKS: u32 = 5;
@@ -62,6 +62,25 @@ pub(crate) async fn hardware_addresses(
         tokio::time::sleep(APART).await;
     }
     Ok(found)
+}
+
+impl Links {
+    /// Deletes the neighbour entries of these addresses on a link. A missing entry or link is no error.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn delete_neighbours(&self, name: &str, addresses: &[IpAddr]) -> Result<(), KernelError> {
+        let index = match self.get(name).await {
+            Err(KernelError::NoLink(_)) => return Ok(()),
+            link => link?.index,
+        };
+        for &ip in addresses {
+            let request = RouteNetlinkMessage::DelNeighbour(message(ip, index, NeighbourFlags::empty()));
+            let what = || format!("ip neighbour del {ip} dev {name}");
+            tolerate(self.rtnl.change(request, 0, what).await, libc::ENOENT)?;
+        }
+        Ok(())
+    }
 }
 
 async fn known(rtnl: &Rtnl, ip: IpAddr, index: u32) -> Result<Option<Mac>, KernelError> {

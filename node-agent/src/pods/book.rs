@@ -70,6 +70,11 @@ impl Book {
         &self.pods
     }
 
+    /// Whether an address has ever been assigned.
+    pub(super) fn was_used(&self) -> bool {
+        self.last != 0
+    }
+
     /// The node's own addresses on the pod bridge: one in each current network, and in each former one that pods still
     /// use.
     pub(super) fn gateways(&self, networks: &[IpNet]) -> BTreeSet<IpNet> {

@@ -47,6 +47,31 @@ impl Cables {
         addresses: BTreeSet<IpNet>,
         mtu: u32,
     ) -> Result<Link, KernelError> {
+        let bridge = self.configure_bridge(&addresses, mtu).await?;
+        // The kernel takes longer to look up a sysctl of the node with each pod's namespace.
+        let wanted = (bridge.index, addresses);
+        if self.configured.as_ref() != Some(&wanted) {
+            self.configure_routing(&wanted.1)?;
+            self.configured = Some(wanted);
+        }
+        Ok(bridge)
+    }
+
+    /// The same while no pod is connected: the bridge has its addresses, and no nftables tables. Fails if the machine
+    /// has joined one of these networks meanwhile.
+    pub(super) async fn keep_empty_bridge(
+        &mut self,
+        addresses: &BTreeSet<IpNet>,
+        mtu: u32,
+    ) -> Result<(), KernelError> {
+        self.invalidate();
+        let host_networks = HostNetwork::list(&self.netns).await?;
+        addresses.iter().try_for_each(|address| HostNetwork::check_free(&host_networks, *address))?;
+        self.configure_bridge(addresses, mtu).await?;
+        self.remove_tables()
+    }
+
+    async fn configure_bridge(&self, addresses: &BTreeSet<IpNet>, mtu: u32) -> Result<Link, KernelError> {
         let found = match self.links.get(BRIDGE).await {
             Err(KernelError::NoLink(_)) => {
                 self.links.add_bridge(BRIDGE).await?;
@@ -67,7 +92,7 @@ impl Cables {
             self.links.set_mtu(BRIDGE, mtu).await?;
         }
         let present = self.links.addresses(BRIDGE).await?;
-        for &address in &addresses {
+        for &address in addresses {
             if !present.contains(&address) {
                 HostNetwork::check_free(&HostNetwork::list(&self.netns).await?, address)?;
                 self.links.add_address(BRIDGE, address).await?;
@@ -77,12 +102,6 @@ impl Cables {
             if !addresses.contains(&address) {
                 self.links.delete_address(BRIDGE, address).await?;
             }
-        }
-        // The kernel takes longer to look up a sysctl of the node with each pod's namespace.
-        let wanted = (found.index, addresses);
-        if self.configured.as_ref() != Some(&wanted) {
-            self.configure_routing(&wanted.1)?;
-            self.configured = Some(wanted);
         }
         if !found.up {
             self.links.set_up(BRIDGE).await?;
@@ -138,10 +157,14 @@ impl Cables {
     pub(super) async fn remove_bridge(&self) -> Result<(), KernelError> {
         // The bridge is removed last, so its absence means that nothing else is left.
         if self.links.get(BRIDGE).await.is_ok() {
-            self.tables.masquerade(&[], BRIDGE)?;
-            self.map_ports(&[], &[])?;
+            self.remove_tables()?;
         }
         self.remove(BRIDGE).await
+    }
+
+    fn remove_tables(&self) -> Result<(), KernelError> {
+        self.tables.masquerade(&[], BRIDGE)?;
+        self.map_ports(&[], &[])
     }
 
     /// Creates a pod's veth pair and configures the pod's end. After a failure, [`Cables::unplug`] removes what was
@@ -171,9 +194,12 @@ impl Cables {
         Ok(Connected { ends, mtu: bridge.mtu, addresses: pod.given.clone() })
     }
 
-    /// Removes a pod's veth pair; a missing one is no error.
+    /// Removes a pod's veth pair and neighbour entries; missing ones are no error.
     pub(super) async fn unplug(&self, pod: &Pod) -> Result<(), KernelError> {
-        self.remove(&host_end(pod)).await
+        self.remove(&host_end(pod)).await?;
+        // Until the entries expired, the bridge would flood the pod's packets to all other pods.
+        let addresses: Vec<IpAddr> = pod.given.iter().map(|given| given.address.addr()).collect();
+        self.links.delete_neighbours(BRIDGE, &addresses).await
     }
 
     /// Checks that a pod's veth pair and addresses are still in place.

@@ -118,7 +118,7 @@ impl Pods {
     async fn remove_strays(&mut self) -> Result<(), Failure> {
         self.cables.remove_strays(self.stored.book.pods()).await?;
         self.publish();
-        self.tidy().await
+        self.reconcile_empty_bridge().await
     }
 
     fn follow_networks(&mut self) {
@@ -193,7 +193,7 @@ impl Pods {
         self.stored.book = book;
         self.publish();
         self.save()?;
-        self.tidy().await
+        self.reconcile_empty_bridge().await
     }
 
     /// Brings the host ports in line with the book, after those of one pod have come or gone.
@@ -249,12 +249,18 @@ impl Pods {
         Ok(())
     }
 
-    /// Removes the bridge when no pod is left.
-    async fn tidy(&self) -> Result<(), Failure> {
-        if self.stored.book.pods().is_empty() {
-            self.cables.remove_bridge().await?;
+    /// While no pod is connected, gives the bridge the node's current networks, or removes it if there are none. Without
+    /// its route, packets for a pod that has ended would leave by the default route, and their senders get no error.
+    async fn reconcile_empty_bridge(&mut self) -> Result<(), Failure> {
+        if self.has_unknown_pods || !self.stored.book.pods().is_empty() {
+            return Ok(());
         }
-        Ok(())
+        if self.stored.book.was_used() && !self.stored.networks.is_empty() {
+            let (addresses, mtu) = (self.stored.book.gateways(&self.stored.networks), self.mtu().await?);
+            let Err(error) = self.cables.keep_empty_bridge(&addresses, mtu).await else { return Ok(()) };
+            tracing::warn!(%error, "failed to configure the pods' bridge, removing it until a pod starts");
+        }
+        Ok(self.cables.remove_bridge().await?)
     }
 
     fn save(&self) -> io::Result<()> {

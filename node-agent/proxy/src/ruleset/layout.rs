@@ -262,8 +262,7 @@ fn kubelets(table: &mut Table, family: Family, pods: Option<IpNet>) {
     hook(table, "output-services", Hook::Output, ADDRESS_PRIORITY).push(Rule::always(dnat));
 }
 
-/// Tells the probes of other nodes at once that a pod has not started. A node without any pod has no bridge, and would
-/// send them down its default route.
+/// Tells the probes of other nodes at once that a pod has not started. ARP would take 3 s.
 fn detached_pods(table: &mut Table, family: Family) {
     let is_detached = Match::member([Selector::Destination(family)], name(DETACHED_PODS, family));
     let rule = Rule::new([Match::input(DEVICE), is_detached], [Statement::Reject(Reject::HostUnreachable)]);

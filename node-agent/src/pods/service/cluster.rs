@@ -27,6 +27,9 @@ pub(super) async fn follow(client: &Client, pods: &Mutex<Pods>, listed: &Cancell
     let mut networks = pods.lock().await.networks.clone();
     // The first list has the statuses from before the kubelet has reported the loss of a sandbox.
     if let Change::Listed(all) = own.next().await {
+        if networks.wait_for(Option::is_some).await.is_ok_and(|known| known.as_deref() == Some(&[])) {
+            pods.lock().await.apply_networks().await;
+        }
         let _ = networks.wait_for(|known| known.iter().flatten().next().is_some()).await.map(drop);
         loop {
             let Err(error) = pods.lock().await.recover(&all).await else { break };
@@ -52,7 +55,7 @@ pub(super) async fn follow(client: &Client, pods: &Mutex<Pods>, listed: &Cancell
                 update_silent(&mut silent, change, name) && pods.lock().await.stored.book.set_silent(&silent, Instant::now())
             }
             Ok(()) = networks.changed() => {
-                pods.lock().await.follow_networks();
+                pods.lock().await.apply_networks().await;
                 true
             }
         };
@@ -60,6 +63,14 @@ pub(super) async fn follow(client: &Client, pods: &Mutex<Pods>, listed: &Cancell
 }
 
 impl Pods {
+    /// An empty bridge must not keep the route to a network that another node may get.
+    async fn apply_networks(&mut self) {
+        self.follow_networks();
+        if let Err(error) = self.reconcile_empty_bridge().await {
+            tracing::warn!(%error, "failed to update the pods' bridge, retrying when a pod starts");
+        }
+    }
+
     /// Takes the addresses that the book lacks from the statuses of all Pods of this node.
     async fn recover(&mut self, all: &[Arc<Pod>]) -> Result<(), Failure> {
         let connected = self.cables.connected().await?;
