@@ -37,7 +37,7 @@ impl ChangedAddresses {
 
 impl FlowFilter {
     pub(crate) fn review(&self, flow: &Connection) -> Review {
-        let protocol = Protocol::ALL.into_iter().find(|protocol| protocol.number() == flow.protocol);
+        let protocol = Protocol::from_number(flow.protocol);
         let movable = protocol.filter(|protocol| *protocol == Protocol::Udp || !flow.answered);
         if movable.is_some_and(|protocol| self.is_stale(protocol, flow)) {
             Review::Delete

@@ -47,6 +47,8 @@ pub(crate) enum Event {
     OwnPods(Option<OwnPods>),
     OwnAddresses(Vec<IpAddr>),
     AddressesInUse(BTreeSet<IpAddr>),
+    /// These endpoints have not answered a connection, and no server answers either.
+    Unanswered(BTreeSet<Target>),
     Probed {
         service: ServiceKey,
         target: Target,
@@ -149,6 +151,8 @@ impl Index {
         });
         let compiled = compiled.collect();
         self.node.observations.suspects_all = false;
+        self.node.observations.unanswered.clear();
+        self.node.observations.disconnected.clear();
         compiled
     }
 
@@ -174,10 +178,7 @@ impl Index {
             }
             Event::Reachability(view) => self.apply_reachability(view),
             Event::PeersTimeout => self.stop_awaiting_peers(),
-            Event::OwnPods(pods) => {
-                self.node.observations.own_pods = pods;
-                self.touch_own_node();
-            }
+            Event::OwnPods(pods) => self.apply_own_pods(pods),
             Event::OwnAddresses(addresses) => {
                 self.node.observations.own_addresses = addresses;
                 self.touch_own_node();
@@ -186,6 +187,7 @@ impl Index {
                 self.node.addresses_in_use = addresses;
                 self.touch_all();
             }
+            Event::Unanswered(targets) => self.apply_unanswered(targets),
             Event::Probed { service, target, passed } => self.apply_probe(service, target, passed),
         }
     }

@@ -25,6 +25,11 @@ pub(crate) enum Protocol {
 impl Protocol {
     pub(crate) const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
 
+    /// The protocol with this number in an IP header.
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|protocol| protocol.number() == number)
+    }
+
     /// The protocol that a field `protocol` names; TCP if it is not set.
     pub(crate) fn parse(name: Option<&str>) -> Option<Self> {
         match name {

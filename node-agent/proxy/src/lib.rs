@@ -6,7 +6,8 @@
 //!            └───────────────── pure ───────────────────────────────┘
 //! ```
 //!
-//! The index also hears what needs no server: reachability, probes of single endpoints, and at a start the checkpoint.
+//! The index also hears what needs no server: reachability, unanswered connections, probes of single endpoints, and at a
+//! start the checkpoint.
 
 mod inputs;
 mod options;
@@ -30,6 +31,7 @@ mod node_annotation;
 mod probes;
 mod run;
 mod tunnel;
+mod unanswered;
 
 #[cfg(test)]
 mod objects;

@@ -17,6 +17,8 @@ use crate::ranking::Target;
 
 /// Longer than the 3 s after which a node reports that nobody answers ARP for an address.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// Adds the round trip of a slow line, so that a target that has failed does not pass because that report is late.
+const TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(7);
 /// A NetworkPolicy may drop probes and admit clients, so an endpoint passes after so many in a row got no answer.
 const MAX_UNANSWERED: u32 = 3;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -38,7 +40,8 @@ impl Probes {
     /// Replaces the targets of a Service.
     pub(crate) fn set(&mut self, service: ServiceKey, targets: BTreeSet<Target>) {
         let mut tasks = self.tasks.remove(&service).unwrap_or_default();
-        tasks.retain(|target, _| targets.contains(target));
+        // A target that has passed may have become a suspect again before this call.
+        tasks.retain(|target, task| targets.contains(target) && !task.is_finished());
         for target in targets {
             tasks.entry(target).or_insert_with(|| {
                 let (service, results) = (service.clone(), self.results.clone());
@@ -58,7 +61,8 @@ impl Probes {
 async fn run(target: Target, permits: Arc<Semaphore>, report: impl Fn(bool)) {
     let (mut backoff, mut unanswered, mut has_failed) = (BACKOFF, 0, false);
     while unanswered < MAX_UNANSWERED {
-        match probe(target, &permits).await {
+        let timeout = if has_failed { TIMEOUT_AFTER_FAILURE } else { TIMEOUT };
+        match probe(target, timeout, &permits).await {
             Some(true) => break,
             Some(false) => {
                 unanswered = 0;
@@ -75,9 +79,9 @@ async fn run(target: Target, permits: Arc<Semaphore>, report: impl Fn(bool)) {
 
 /// Whether the target is there; `None` without evidence. Only TCP can be probed without knowing the application, and
 /// for other protocols its refusal shows that the pod exists.
-async fn probe((protocol, address): Target, permits: &Semaphore) -> Option<bool> {
+async fn probe((protocol, address): Target, timeout: Duration, permits: &Semaphore) -> Option<bool> {
     let _permit = permits.acquire().await.ok()?;
-    match tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.ok()?.map_err(|error| error.kind())
+    match tokio::time::timeout(timeout, TcpStream::connect(address)).await.ok()?.map_err(|error| error.kind())
     {
         Ok(_) => Some(true),
         Err(ErrorKind::ConnectionRefused) => Some(protocol != Protocol::Tcp),
@@ -99,8 +103,10 @@ mod tests {
         let mut probes = Probes::new(sender);
         let mut next = async || tokio::time::timeout(Duration::from_secs(30), results.recv()).await.unwrap();
 
-        probes.set(service.clone(), [(Protocol::Udp, address)].into());
-        assert!(matches!(next().await, Some(Event::Probed { passed: true, .. })));
+        for _ in 0..2 {
+            probes.set(service.clone(), [(Protocol::Udp, address)].into());
+            assert!(matches!(next().await, Some(Event::Probed { passed: true, .. })));
+        }
         probes.set(service, [(Protocol::Tcp, address)].into());
         assert!(matches!(next().await, Some(Event::Probed { passed: false, .. })));
         let _listener = socket.listen(1).unwrap();

@@ -14,7 +14,7 @@ pub(crate) enum Rank {
     Good,
     /// It or its node has yet to answer a probe.
     Unproven,
-    /// Its node is reachable, but its pod has not started or does not listen.
+    /// Its node is reachable, but its pod has not started, has ended or does not listen.
     Failing,
     /// Its node is unreachable.
     Unreachable,
@@ -30,8 +30,8 @@ impl Rank {
 /// One port of an endpoint.
 pub(crate) type Target = (Protocol, SocketAddr);
 
-/// The endpoints of a Service whose node may have booted since the API last heard of them. Each has at best this rank
-/// until it passes a probe.
+/// The endpoints of a Service whose pod may have ended, or whose node may have booted, since the API last heard of them.
+/// Each has at best this rank until it passes a probe.
 pub(crate) type Suspects = BTreeMap<Target, Rank>;
 
 /// The observations that hold for all Services.
@@ -48,6 +48,10 @@ pub(crate) struct Observations {
     pub(crate) slices_are_saved: bool,
     /// Whether those are compiled for the first time, which makes all endpoints suspects.
     pub(crate) suspects_all: bool,
+    /// The endpoints that become suspects with the next compilation, because they have not answered a connection.
+    pub(crate) unanswered: BTreeSet<Target>,
+    /// The addresses that do so because they have left `own_pods`.
+    pub(crate) disconnected: BTreeSet<IpAddr>,
 }
 
 /// Who has the address of a saved endpoint in this node's pod network.

@@ -29,7 +29,7 @@ use crate::node_annotation::NodeAnnotation;
 use crate::probes::Probes;
 use crate::ruleset::TABLE;
 use crate::topology::Topology;
-use crate::{ProxyOptions, api_service, host_ports, tunnel};
+use crate::{ProxyOptions, api_service, host_ports, tunnel, unanswered};
 use events::NodeWatches;
 use saved_state::SavedState;
 use task::Task;
@@ -186,11 +186,12 @@ async fn serve(proxy: Proxy, to_save: watch::Sender<Saved>) -> anyhow::Result<()
     let dataplane = Dataplane::open(Netns::current()?, topology, mark, metrics.clone())?;
     let saved =
         SavedState { checkpoint, to_save, claims: Some(claims_tx), diagnostics: client.diagnostics().slot() };
+    let unanswered = unanswered::run(client.clone(), Netns::current()?, probed_tx.clone());
     let task = Task::new(client.clone(), metrics, Probes::new(probed_tx), saved, synced, applied)?;
     let report = tunnel::report(client, task.tunnel.subscribe());
     let _health = task.health_checks.serve_proxy(&options.proxy_health_listen);
     tokio::select! {
         ended = task.run(events, Box::new(dataplane)) => ended,
-        _ = futures::future::join3(ports, api, report) => anyhow::bail!("the API client has stopped"),
+        _ = futures::future::join4(ports, api, report, unanswered) => anyhow::bail!("the API client has stopped"),
     }
 }

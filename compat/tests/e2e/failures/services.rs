@@ -24,6 +24,7 @@ async fn a_service_leads_to_the_pods_that_the_node_reaches() -> Result<()> {
     web(&cluster, "web", &[CLOUD, NODE_1, NODE_2])?;
     host_network_pods_answer_other_sites(&cluster)?;
     endpoints_follow_failures_without_a_server(&cluster).await?;
+    ended_pods_are_avoided_without_a_server(&cluster)?;
     cluster.passed()
 }
 
@@ -107,6 +108,31 @@ async fn endpoints_follow_failures_without_a_server(cluster: &Cluster) -> Result
 
     lab.restore_line(&HOME).await?;
     expect(&all)
+}
+
+/// The server may be lost between a pod's deletion and the update of its slice. This slice is never updated.
+fn ended_pods_are_avoided_without_a_server(cluster: &Cluster) -> Result<()> {
+    let (kubectl, nodes) = (&cluster.kubectl, [NODE_1, NODE_2, NODE_3]);
+    web(cluster, "old", &nodes)?;
+    let endpoint = |node: &Member| {
+        let ip = kubectl.ok(&["get", "pod", &format!("old-{node}"), "-o", "jsonpath={.status.podIP}"])?;
+        Ok(json!({"addresses": [ip], "nodeName": node.to_string()}))
+    };
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+        "metadata": {"name": "outdated", "labels": {"kubernetes.io/service-name": "old"}},
+        "addressType": "IPv4", "ports": [{"port": 80}],
+        "endpoints": nodes.iter().map(endpoint).collect::<Result<Vec<_>>>()?,
+    });
+    kubectl.apply(&slice.to_string())?;
+    let (cluster_ip, client) =
+        (service(cluster, "old", "no-pod", json!({}))?, cluster.lab.pod_network(&NODE_2, "web-node-2")?);
+    await_pods(&client, &cluster_ip, &["old-node-1", "old-node-2", "old-node-3"])?;
+
+    // One ends beside the client, and the other is the last pod in its node's pod network.
+    kubectl.ok(&["delete", "pod", "old-node-2", "old-node-3"])?;
+    cluster.lab.kill(Role::Apiserver, &CLOUD)?;
+    await_pods(&client, &cluster_ip, &["old-node-1"])
 }
 
 fn await_headless_addresses(pod: &Netns, count: usize) -> Result<()> {

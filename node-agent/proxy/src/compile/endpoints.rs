@@ -72,19 +72,28 @@ impl<'a> Endpoints<'a> {
     }
 
     /// Lowers the rank of the `earlier` suspects, and lists the present ones in `compiled`. An endpoint becomes one
-    /// while its node or pod is away. The only endpoint of a port is used anyway, and so is not probed.
+    /// while its node or pod is away, or by an unanswered connection. The only endpoint of a port is used anyway, and so
+    /// is not probed.
     pub(super) fn rank_suspects(&mut self, protocol: Protocol, earlier: &Suspects, compiled: &mut Compiled) {
         let (has_choice, observations) = (self.up().nth(1).is_some(), &self.facts.observations);
         for endpoint in
             self.all.iter_mut().filter(|one| one.state != State::Down && one.probing != Probing::Never)
         {
             let target = (protocol, endpoint.address);
+            // A terminating pod ends in every rollout, and is avoided anyway.
+            let has_ended =
+                endpoint.state == State::Ready && observations.disconnected.contains(&endpoint.address.ip());
+            // A host's firewall may reject the probe of a UDP port that never answers, such as syslog's.
+            let is_unanswered = !endpoint.is_node && observations.unanswered.contains(&target);
             let rank = match earlier.get(&target) {
                 _ if endpoint.rank.is_last_resort() => Rank::Unproven,
+                _ if has_choice && has_ended => Rank::Failing,
                 Some(rank) if has_choice => *rank,
                 None if has_choice && observations.suspects_all => {
                     observations.initial_rank(endpoint.address.ip())
                 }
+                // A policy or a lossy line may have dropped the connection, so only a failed probe lowers the rank.
+                None if has_choice && is_unanswered => Rank::Good,
                 Some(_) | None => continue,
             };
             endpoint.rank = endpoint.rank.max(rank);

@@ -10,7 +10,7 @@ use litek8s_reachability::Reachability;
 use super::{Index, Input};
 use crate::checkpoint::{Saved, VERSION};
 use crate::compile::api_service;
-use crate::inputs::ServiceKey;
+use crate::inputs::{OwnPods, ServiceKey};
 use crate::owners::grants_by_conditions;
 use crate::ranking::{Rank, Target};
 use crate::topology::Place;
@@ -100,6 +100,26 @@ impl Index {
         }
     }
 
+    /// Conntrack would not show that one of these has ended: with `br_netfilter`, a packet from another pod gets no entry
+    /// while it waits for ARP.
+    pub(super) fn apply_own_pods(&mut self, pods: Option<OwnPods>) {
+        let before = self.node.observations.own_pods.iter().flat_map(OwnPods::keys).copied();
+        let gone: BTreeSet<IpAddr> =
+            before.filter(|ip| pods.as_ref().is_some_and(|pods| !pods.contains_key(ip))).collect();
+        if !gone.is_empty() {
+            self.touch_endpoints(|ip, _| gone.contains(&ip));
+        }
+        self.node.observations.disconnected.extend(gone);
+        self.node.observations.own_pods = pods;
+        self.touch_own_node();
+    }
+
+    pub(super) fn apply_unanswered(&mut self, targets: BTreeSet<Target>) {
+        let ips: BTreeSet<IpAddr> = targets.iter().map(|(_, address)| address.ip()).collect();
+        self.touch_endpoints(|ip, _| ips.contains(&ip));
+        self.node.observations.unanswered = targets;
+    }
+
     pub(super) fn apply_probe(&mut self, service: ServiceKey, target: Target, passed: bool) {
         let Some(suspects) = self.suspects.get_mut(&service) else { return };
         if suspects.remove(&target).is_some() && !passed {
@@ -118,7 +138,12 @@ impl Index {
 
     /// Has the Services compiled again that have an endpoint on a selected node.
     fn touch_nodes(&mut self, selects: impl Fn(&str) -> bool) {
-        let is_selected = |ip, node: Option<&str>| self.node.topology.node_of(ip, node).is_some_and(&selects);
+        self.touch_endpoints(|_, node| node.is_some_and(&selects));
+    }
+
+    /// The same for the endpoints that are selected by their address and node.
+    fn touch_endpoints(&mut self, selects: impl Fn(IpAddr, Option<&str>) -> bool) {
+        let is_selected = |ip, node: Option<&str>| selects(ip, self.node.topology.node_of(ip, node));
         let is_affected = |endpoint: &Endpoint| {
             let ip = endpoint.addresses.first().and_then(|text| text.parse().ok());
             ip.is_some_and(|ip| is_selected(ip, endpoint.node_name.as_deref()))

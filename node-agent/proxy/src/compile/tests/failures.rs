@@ -96,6 +96,52 @@ fn a_node_that_returns_gets_connections_once_its_pod_answers() {
 }
 
 #[test]
+fn an_endpoint_that_leaves_connections_unanswered_is_avoided_once_a_probe_fails() {
+    for (ip, other) in [("10.42.1.5", "10.42.2.5"), ("10.42.2.5", "10.42.1.5")] {
+        let mut index = index(slice("web", "web", &[HERE, THERE]));
+        assert_eq!(after(&mut index, peers(&[("there", Reachable)])), BOTH);
+        let target = (Protocol::Tcp, SocketAddr::new(ip.parse().unwrap(), 8080));
+        index.apply(Event::Unanswered([target].into()));
+        let [(_, compiled)] = <[_; 1]>::try_from(index.take_dirty()).unwrap();
+        assert_eq!(at(&compiled, "10.43.0.1:80"), BOTH);
+        assert_eq!(compiled.probes, [target].into());
+        assert_eq!(after(&mut index, probed(ip, false)), other);
+        assert_eq!(after(&mut index, Event::Unanswered([target].into())), other);
+
+        index.apply(probed(ip, true));
+        let [(_, compiled)] = <[_; 1]>::try_from(index.take_dirty()).unwrap();
+        assert_eq!(at(&compiled, "10.43.0.1:80"), BOTH);
+        assert!(compiled.probes.is_empty());
+    }
+}
+
+#[test]
+fn an_own_pod_that_is_disconnected_is_avoided_until_it_answers_again() {
+    let mut index = index(slice("web", "web", &[HERE, THERE]));
+    index.apply(attached("0"));
+    assert_eq!(after(&mut index, peers(&[("there", Reachable)])), BOTH);
+    assert_eq!(after(&mut index, Event::OwnPods(Some([].into()))), "10.42.2.5");
+    index.apply(attached("0"));
+    assert_eq!(after(&mut index, probed("10.42.1.5", true)), BOTH);
+
+    index.apply(Event::OwnPods(None));
+    assert!(index.take_dirty().is_empty(), "pods that are unknown have not ended");
+}
+
+#[test]
+fn neither_a_terminating_pod_that_ends_nor_an_unanswered_host_is_probed() {
+    let mut index = index(slice("web", "web", &["10.42.1.5 here terminating", "10.99.0.2 here", THERE]));
+    index.apply(node_at("here", 1, "10.99.0.2", "home"));
+    index.apply(attached("0"));
+    index.take_dirty();
+    let host = (Protocol::Tcp, SocketAddr::from(([10, 99, 0, 2], 8080)));
+    for event in [Event::OwnPods(Some([].into())), Event::Unanswered([host].into())] {
+        index.apply(event);
+        assert_eq!(index.take_dirty()[0].1.probes, [].into());
+    }
+}
+
+#[test]
 fn a_cut_off_endpoint_is_ready_for_whoever_reaches_it() {
     let mut cut_off =
         slice("web", "web", &["10.42.1.5 here down", "10.42.2.5 there down", "10.42.2.6 there down"]);
