@@ -27,4 +27,6 @@ pub struct Directory {
     pub used_bytes: Option<u64>,
     /// What is left on its file system.
     pub available_bytes: Option<u64>,
+    /// The volume's highest generation that the node has recorded, as `NUMBER:NODE:PATH`.
+    pub generation: Option<String>,
 }

@@ -16,7 +16,7 @@ use litek8s_podspec::local_path::{self, transfer};
 use serde::Serialize;
 
 use crate::agent;
-use crate::generations::Generations;
+use crate::generations::{Generations, Reports};
 
 /// What a node has of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -49,6 +49,12 @@ pub(crate) struct Volume {
     pub(crate) data: Data,
     /// Whether the volume has a newer copy elsewhere.
     pub(crate) superseded: bool,
+    /// The volume's highest generation that any node knows of.
+    #[serde(skip)]
+    pub(crate) newest: Option<Generation>,
+    /// See [`Generations::is_idle_restore`].
+    #[serde(skip)]
+    pub(crate) is_idle_restore: bool,
     /// Whether it has had a directory, if its PersistentVolume says.
     #[serde(skip)]
     pub(crate) had_data: Option<bool>,
@@ -57,8 +63,14 @@ pub(crate) struct Volume {
     pub(crate) available_bytes: Option<u64>,
 }
 
-/// All volumes, by the nodes' reports at `report`. A node that does not answer is named on standard error.
+/// All volumes, by the nodes' reports at `report`.
 pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
+    let (nodes, reports) = reports(client, report).await?;
+    from_reports(client, &nodes, reports).await
+}
+
+/// All nodes, and their reports at `report`. A node that does not answer is named on standard error.
+pub(crate) async fn reports(client: &Client, report: &str) -> Result<(Vec<Node>, Reports)> {
     let nodes =
         litek8s_client::list::<Node>(client, Selector::all()).await.context("failed to list the nodes")?;
     let names: Vec<String> = nodes
@@ -74,31 +86,34 @@ pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
             Err(error) => errln!("warning: {error:#}"),
         }
     }
-    from_reports(client, &nodes, reports).await
+    Ok((nodes, reports))
 }
 
 /// All volumes, given the directories of each node that has answered.
-pub(crate) async fn from_reports(
-    client: &Client,
-    nodes: &[Node],
-    reports: BTreeMap<String, Vec<Directory>>,
-) -> Result<Vec<Volume>> {
+pub(crate) async fn from_reports(client: &Client, nodes: &[Node], reports: Reports) -> Result<Vec<Volume>> {
     // After the nodes, so that a volume which is made meanwhile is no orphan.
     let objects =
         litek8s_client::list(client, Selector::all()).await.context("failed to list the volumes")?;
-    let (mut volumes, generations) = (join(&objects, reports), Generations::of(nodes));
+    let (generations, mut volumes) = (Generations::of(nodes, &reports), join(&objects, reports));
     for volume in &mut volumes {
         let path = volume.path.to_string_lossy();
         let target = Some(generations.resolve(&volume.node, &path)).filter(|target| *target != path);
         volume.directory = volume.directory.take().or(target.map(PathBuf::from));
+        volume.newest = generations.newest(&volume.name).cloned();
+        volume.is_idle_restore = generations.is_idle_restore(&volume.node, &path);
         // The nodes learn of a generation after the server.
         let stored =
             objects.iter().find(|it| it.metadata.name.as_ref() == Some(&volume.name)).and_then(generation_of);
-        let newest = stored.iter().chain(generations.newest(&volume.name)).max_by_key(|it| it.number);
+        let newest = stored.iter().chain(&volume.newest).max_by_key(|it| it.number);
         volume.superseded = newest
             .is_some_and(|it| it.number > 0 && it.location() != transfer::Location::new(&volume.node, &path));
     }
     Ok(volumes)
+}
+
+/// [`Volume::newest`] of the volume with this name.
+pub(crate) fn newest<'a>(all: &'a [Volume], name: &str) -> Option<&'a Generation> {
+    all.iter().find(|it| it.name == name)?.newest.as_ref()
 }
 
 pub(crate) fn generation_of(volume: &PersistentVolume) -> Option<Generation> {
@@ -115,7 +130,7 @@ pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<String> {
     Some(format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?))
 }
 
-fn join(objects: &[PersistentVolume], reports: BTreeMap<String, Vec<Directory>>) -> Vec<Volume> {
+fn join(objects: &[PersistentVolume], reports: Reports) -> Vec<Volume> {
     let mut volumes: Vec<Volume> = objects.iter().filter_map(Volume::of_object).collect();
     for (node, directories) in reports {
         for volume in volumes.iter_mut().filter(|volume| volume.node == node) {
@@ -146,6 +161,8 @@ impl Volume {
             phase: None,
             data,
             superseded: false,
+            newest: None,
+            is_idle_restore: false,
             had_data: None,
             expires: None,
             used_bytes: None,

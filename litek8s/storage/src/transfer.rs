@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use kube::Client;
-use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_client::local_volumes::{Directory, UNMEASURED_PATH};
 use litek8s_daemon::{errln, outln};
 use litek8s_podspec::local_path::transfer::Location;
 
 use crate::bind::Claim;
-use crate::generations::Generations;
+use crate::generations::{Generations, Reports};
 use crate::interrupt::Interrupt;
 use crate::inventory;
 pub(crate) use rebind::Rebind;
@@ -61,7 +61,10 @@ impl Move {
     pub(crate) async fn run(mut self, client: &Client, interrupt: &Interrupt) -> Result<()> {
         self.claim = self.claim.resolve(client).await?;
         let (claim, mut volume) = (&self.claim, Volume::of_claim(client, &self.claim).await?);
-        if let Some(newer) = volume.newer_copy(&Generations::read(client).await?) {
+        let (nodes, reports) = inventory::reports(client, UNMEASURED_PATH).await?;
+        // A silent node takes seconds, in which the volume may have changed.
+        volume.refresh().await?;
+        if let Some(newer) = volume.newer_copy(Generations::of(&nodes, &reports).newest(&volume.name)) {
             bail!("{claim} has newer data at {newer}: first run `litek8s volume rebind {claim} --evict`");
         }
         match (self.to.as_deref().filter(|_| !self.cancel), volume.destination()) {
@@ -74,7 +77,7 @@ impl Move {
                 );
             }
             (Some(node), None) => {
-                let entry = self.choose(client, &mut volume, node).await?;
+                let entry = self.choose(client, &reports, &mut volume, node).await?;
                 self.finish(client, interrupt, &mut volume, Location::new(node, &entry)).await?;
             }
             (Some(node), Some(target)) if self.is_asked_for(target) => {
@@ -101,11 +104,24 @@ impl Move {
     }
 
     /// Checks both nodes, and returns the volume's new entry.
-    async fn choose(&self, client: &Client, volume: &mut Volume, node: &str) -> Result<String> {
+    async fn choose(
+        &self,
+        client: &Client,
+        reports: &Reports,
+        volume: &mut Volume,
+        node: &str,
+    ) -> Result<String> {
         wait_for_cleanup(volume).await.context("an earlier move has not ended")?;
         let source = volume.location();
+        // Only the report that was checked for a newer copy counts.
+        let directories = reports.get(source.node).with_context(|| {
+            format!(
+                "failed to list the volumes of {}: a move needs both nodes; see `litek8s doctor`",
+                source.node
+            )
+        })?;
         ensure!(
-            exists(client, source).await?,
+            is_present(directories, source.path),
             "{source} is missing, or no pod has mounted it yet: see `litek8s volume list`"
         );
         target::choose(client, volume, &self.claim, node, self.folder.as_deref()).await
@@ -190,8 +206,11 @@ async fn cancel(client: &Client, volume: &mut Volume) -> Result<()> {
 }
 
 async fn exists(client: &Client, Location { node, path, .. }: Location<'_>) -> Result<bool> {
-    let directories = inventory::directories(client, node, UNMEASURED_PATH).await?;
-    Ok(directories.iter().any(|it| it.location.as_deref() == Some(std::path::Path::new(path))))
+    Ok(is_present(&inventory::directories(client, node, UNMEASURED_PATH).await?, path))
+}
+
+fn is_present(directories: &[Directory], path: &str) -> bool {
+    directories.iter().any(|it| it.location.as_deref() == Some(std::path::Path::new(path)))
 }
 
 async fn wait_for_cleanup(volume: &mut Volume) -> Result<()> {

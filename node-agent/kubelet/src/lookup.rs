@@ -78,8 +78,10 @@ impl Lookup {
     }
 
     async fn volumes(&self, measure: bool) -> Result<String, Refusal> {
-        let store = self.host()?.local_volumes.clone();
-        let listed = if measure { report::measured(store).await } else { report::unmeasured(store).await };
+        let host = self.host()?;
+        let (store, node) = (host.local_volumes.clone(), host.client.node_name().to_owned());
+        let listed =
+            if measure { report::measured(store, node).await } else { report::unmeasured(store, node).await };
         let encode = || anyhow::Ok(serde_json::to_string(&listed?)?);
         encode().map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
     }

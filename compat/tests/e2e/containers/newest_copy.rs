@@ -37,7 +37,13 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
     cluster.pod("db-0").await_event("FailedMount", "has newer data at node-2")?;
     let refusal = volume(&cluster, "move data-db-0 --to node-2 --evict").err().context("it has moved")?;
     ensure!(refusal.to_string().contains("has newer data"), "{refusal}");
-    follow(&cluster, &advice(&cluster, "NewerCopy")?)?;
+    let rebind = advice(&cluster, "NewerCopy")?;
+    without_inventories(&cluster, || {
+        let refusal = volume(&cluster, "move data-db-0 --to node-2 --evict").err().context("it has moved")?;
+        ensure!(refusal.to_string().contains("has newer data"), "{refusal}");
+        follow(&cluster, &rebind)?;
+        await_rows(&cluster, "db", "today")
+    })?;
 
     let restore = advice(&cluster, "OrphanedVolume")?;
     apply(&cluster, "young")?;
@@ -47,6 +53,34 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
     await_rows(&cluster, "young", "new")?;
     await_no_advice(&cluster)?;
     cluster.passed()
+}
+
+/// Runs `steps` while no Node has a generation, as between a server's restore and the agents' next writes.
+fn without_inventories(cluster: &Cluster, steps: impl FnOnce() -> Result<()>) -> Result<()> {
+    const INVENTORY: &str = "litek8s.dev/local-path-inventory";
+    let rule =
+        json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["nodes"]});
+    let policy = json!({
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": format!("!('{INVENTORY}' in object.metadata.annotations)")}],
+    });
+    let binding = json!({"policyName": "stale", "validationActions": ["Deny"]});
+    for (kind, spec) in [("ValidatingAdmissionPolicy", policy), ("ValidatingAdmissionPolicyBinding", binding)]
+    {
+        let version = "admissionregistration.k8s.io/v1";
+        let object =
+            json!({"apiVersion": version, "kind": kind, "metadata": {"name": "stale"}, "spec": spec});
+        cluster.kubectl.apply(&object.to_string())?;
+    }
+    eventually("the policy to apply", || {
+        let set = format!("{INVENTORY}=");
+        let written =
+            cluster.kubectl.ok(&["annotate", "node/node-1", "--overwrite", "--dry-run=server", &set]);
+        written.err().context("the annotation is accepted")
+    })?;
+    cluster.kubectl.ok(&["annotate", "nodes", "--all", &format!("{INVENTORY}-")])?;
+    steps()?;
+    cluster.kubectl.ok(&["delete", "validatingadmissionpolicybinding", "stale"]).map(drop)
 }
 
 fn a_second_pod_changes_no_owner(cluster: &Cluster) -> Result<()> {

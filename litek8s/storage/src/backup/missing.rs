@@ -17,7 +17,6 @@ use super::jobs::retry;
 use super::target::{Placement, Target};
 use crate::agent;
 use crate::bind::Claim;
-use crate::generations::Generations;
 use crate::inventory::{self, Data, Volume};
 
 /// A bound claim whose directory is gone or outdated, or whose Node is gone.
@@ -25,8 +24,8 @@ pub(super) struct Lost<'a> {
     pub(super) claim: Claim,
     volume: &'a Volume,
     has_opted_out: bool,
-    /// Directories with a claim's data that no volume names. Those that seem superseded count too: until a node has written
-    /// its Node again, that has the generations of the snapshot.
+    /// Directories with a claim's data that no volume names. Those that seem superseded count too: an agent that reports
+    /// no generations has those of the snapshot until it has written its Node again.
     copies: Vec<&'a Volume>,
 }
 
@@ -58,8 +57,7 @@ pub(super) async fn find<'a>(
     all: &'a [Volume],
     from: Option<&str>,
 ) -> Result<Vec<Lost<'a>>> {
-    let (namespace, generations) =
-        (litek8s_cli::Overrides::get().namespace, Generations::read(client).await?);
+    let namespace = litek8s_cli::Overrides::get().namespace;
     let mut lost = Vec::new();
     for volume in all {
         let Some(claim) = volume.claim.as_deref().and_then(|claim| Claim::parse(claim).ok()) else {
@@ -77,8 +75,7 @@ pub(super) async fn find<'a>(
                 (it.name == volume.name || it.claim == volume.claim)
                     && it.phase.is_none()
                     && it.data == Data::Present
-                    && (it.path == volume.path
-                        || !generations.is_idle_restore(&it.node, &it.path.to_string_lossy()))
+                    && (it.path == volume.path || !it.is_idle_restore)
             });
             lost.push(Lost { claim, volume, has_opted_out, copies: copies.collect() });
         }

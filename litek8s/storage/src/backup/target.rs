@@ -17,7 +17,7 @@ use super::catalog::describe;
 use super::jobs::Jobs;
 use crate::bind::{self, Claim};
 use crate::generations::Generations;
-use crate::inventory::{Data, Volume};
+use crate::inventory::{self, Data, Volume};
 use crate::transfer::replace::{Bound, default_folder};
 
 /// How often, and how far apart, an unreachable repository is tried. A node that has just joined has no path to it yet.
@@ -57,6 +57,10 @@ impl<'a> Target<'a> {
         placement: &Placement,
     ) -> Result<Self> {
         let generations = Generations::read(client).await?;
+        let highest = |name: &str| {
+            let known = generations.newest(name).into_iter().chain(inventory::newest(all, name));
+            known.map(|it| it.number).max()
+        };
         let exists = |name: &str| all.iter().any(|it| it.name == name && it.phase.is_some());
         let found = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace)
             .get_opt(&claim.name)
@@ -66,7 +70,7 @@ impl<'a> Target<'a> {
         let mut new_names =
             (1..=u32::MAX).map(|number| format!("{IMPORTED_PREFIX}{:.8}-{number}", backup.id));
         let volume = volume
-            .or_else(|| new_names.find(|name| !exists(name) && generations.newest(name).is_none()))
+            .or_else(|| new_names.find(|name| !exists(name) && highest(name).is_none()))
             .context("no name is free for a volume")?;
 
         let own = bound.as_ref().map_or(backup.tags.node.as_str(), |bound| bound.location().node);
@@ -74,7 +78,7 @@ impl<'a> Target<'a> {
         let folder = folder(client, bound.as_ref(), &node, placement).await;
         let folder = folder.with_context(|| format!("{claim} needs another --node or --folder"))?;
         let stored = bound.as_ref().map_or(0, Bound::generation);
-        let generation = generations.newest(&volume).map_or(stored, |newest| newest.number.max(stored));
+        let generation = highest(&volume).unwrap_or(0).max(stored);
         let id = format!("{:.8}-{generation}", backup.id);
         let entry = local_path::restored_entry(&folder, &volume, &claim.namespace, &claim.name, &id);
         bind::check_path(Path::new(&entry))?;

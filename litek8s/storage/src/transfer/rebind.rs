@@ -12,7 +12,6 @@ use super::pods;
 use super::volume::Volume;
 use crate::agent;
 use crate::bind::{self, Claim};
-use crate::generations::Generations;
 use crate::interrupt::Interrupt;
 use crate::inventory::{self, Data};
 
@@ -36,10 +35,9 @@ impl Rebind {
     pub(crate) async fn run(self, client: &Client, interrupt: &Interrupt) -> Result<()> {
         let claim = self.claim.resolve(client).await?;
         let all = inventory::read(client, UNMEASURED_PATH).await?;
-        let generations = Generations::read(client).await?;
         let mut volume = Volume::of_claim(client, &claim).await?;
         let before = volume.clone();
-        let newest = before.newer_copy(&generations).unwrap_or(before.location());
+        let newest = before.newer_copy(inventory::newest(&all, &before.name)).unwrap_or(before.location());
         let node = bind::node(client, self.node.as_deref().unwrap_or(newest.node)).await?;
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let on_node = Vec::from_iter(all.iter().filter(|it| it.node == name));

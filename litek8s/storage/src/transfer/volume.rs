@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_podspec::local_path::inventory::GENERATION;
+use litek8s_podspec::local_path::inventory::{GENERATION, Generation};
 use litek8s_podspec::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
 use litek8s_podspec::local_path::{self, CREATED, LINK, NODE};
 use serde_json::{Value, json};
@@ -97,8 +97,8 @@ impl Volume {
     }
 
     /// Where the nodes have newer data than at its location.
-    pub(super) fn newer_copy<'a>(&self, generations: &'a Generations) -> Option<Location<'a>> {
-        let (newest, stored) = (generations.newest(&self.name)?, generation_of(&self.object)?);
+    pub(super) fn newer_copy<'a>(&self, newest: Option<&'a Generation>) -> Option<Location<'a>> {
+        let (newest, stored) = (newest?, generation_of(&self.object)?);
         newest.supersedes(&stored).then(|| newest.location())
     }
 

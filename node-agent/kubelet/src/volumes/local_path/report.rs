@@ -12,12 +12,19 @@ use crate::machine;
 /// For all volumes together. The server waits 30 s for an answer.
 pub(super) const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) async fn unmeasured(store: Store) -> Result<Vec<Directory>, JoinError> {
-    spawn_blocking(move || store.list()).await
+pub(crate) async fn unmeasured(store: Store, node: String) -> Result<Vec<Directory>, JoinError> {
+    spawn_blocking(move || {
+        let mut directories = store.list();
+        for directory in &mut directories {
+            directory.generation = store.generation(&node, &directory.volume).map(|it| it.to_string());
+        }
+        directories
+    })
+    .await
 }
 
-pub(crate) async fn measured(store: Store) -> Result<Vec<Directory>, JoinError> {
-    let mut directories = unmeasured(store).await?;
+pub(crate) async fn measured(store: Store, node: String) -> Result<Vec<Directory>, JoinError> {
+    let mut directories = unmeasured(store, node).await?;
     let measure = async {
         for directory in &mut directories {
             let Some(location) = directory.location.clone() else { continue };
