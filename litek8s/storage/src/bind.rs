@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// A volume of `litek8s volume list`, or its last claim as pvc/NAME or NAMESPACE/NAME
+    /// A volume of `litek8s volume list`, its path, or its last claim as pvc/NAME or NAMESPACE/NAME
     volume: String,
     /// The claim that gets it, instead of its last one
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
@@ -83,10 +83,12 @@ impl Restore {
             all.iter().find(|other| other.name == volume.name && other.phase.is_some())
         {
             bail!(
-                "{} is on {}: to use its copy on {2}, bind it to a claim, and run `litek8s volume rebind {claim} --node {2} --evict`",
+                "{} is on {}: to use its copy on {2}, bind it to a claim, and run \
+                 `litek8s volume rebind {claim} --node {2} --directory {3} --evict`",
                 volume.name,
                 other.node,
-                volume.node
+                volume.node,
+                volume.path.display()
             );
         } else {
             let generation = Generations::read(client).await?.next(&volume.name, 0).to_string();
@@ -102,8 +104,11 @@ impl Restore {
 
     fn choose<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume> {
         let wanted = &self.volume;
-        let named =
-            all.iter().filter(|volume| volume.name == *wanted || volume.claim.as_ref() == Some(wanted));
+        let named = all.iter().filter(|volume| {
+            volume.name == *wanted
+                || volume.claim.as_ref() == Some(wanted)
+                || volume.path == Path::new(wanted)
+        });
         let (bound, mut free): (Vec<_>, Vec<_>) = named
             .filter(|volume| self.node.as_ref().is_none_or(|node| *node == volume.node))
             .partition(|volume| volume.phase.as_deref() == Some("Bound") && volume.data != Data::Trash);
@@ -122,8 +127,16 @@ impl Restore {
             [volume] if matches!(volume.data, Data::Present | Data::Trash) => Ok(volume),
             [volume] => bail!("{} does not report the directory {:?}", volume.node, volume.path),
             _ => {
-                let names: Vec<_> =
-                    free.iter().map(|volume| format!("{} --node {}", volume.name, volume.node)).collect();
+                let describe = |volume: &&Volume| {
+                    let alike = free.iter().filter(|it| it.name == volume.name && it.node == volume.node);
+                    let name = if alike.count() > 1 {
+                        volume.path.to_string_lossy()
+                    } else {
+                        volume.name.as_str().into()
+                    };
+                    format!("{name} --node {}{}", volume.node, volume.remark())
+                };
+                let names: Vec<_> = free.iter().map(describe).collect();
                 bail!("{wanted} has several volumes; name one of: {}", names.join(", "))
             }
         }

@@ -73,11 +73,7 @@ pub(crate) async fn read(client: &Client, report: &str) -> Result<Vec<Volume>> {
 pub(crate) async fn reports(client: &Client, report: &str) -> Result<(Vec<Node>, Reports)> {
     let nodes =
         litek8s_client::list::<Node>(client, Selector::all()).await.context("failed to list the nodes")?;
-    let names: Vec<String> = nodes
-        .iter()
-        .filter(|node| node.annotations().contains_key(local_path::DIRECTORY))
-        .map(Node::name_any)
-        .collect();
+    let names: Vec<String> = with_volumes(&nodes).collect();
     let answers = join_all(names.iter().map(|node| directories(client, node, report))).await;
     let mut reports = BTreeMap::new();
     for (node, answer) in names.into_iter().zip(answers) {
@@ -87,6 +83,15 @@ pub(crate) async fn reports(client: &Client, report: &str) -> Result<(Vec<Node>,
         }
     }
     Ok((nodes, reports))
+}
+
+/// The nodes that may have volumes and have not answered.
+pub(crate) fn silent(nodes: &[Node], reports: &Reports) -> Vec<String> {
+    with_volumes(nodes).filter(|name| !reports.contains_key(name)).collect()
+}
+
+fn with_volumes(nodes: &[Node]) -> impl Iterator<Item = String> {
+    nodes.iter().filter(|node| node.annotations().contains_key(local_path::DIRECTORY)).map(Node::name_any)
 }
 
 /// All volumes, given the directories of each node that has answered.
@@ -149,7 +154,7 @@ fn join(objects: &[PersistentVolume], reports: Reports) -> Vec<Volume> {
 }
 
 impl Volume {
-    fn new(name: String, node: &str, path: PathBuf, claim: Option<String>) -> Self {
+    pub(crate) fn new(name: String, node: &str, path: PathBuf, claim: Option<String>) -> Self {
         let (node, data) = (node.to_owned(), Data::Unknown);
         Self {
             name,
@@ -195,6 +200,11 @@ impl Volume {
     /// Its entry, and where that leads.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.directory.iter().chain([&self.path])
+    }
+
+    /// What follows it in a list from which the user chooses.
+    pub(crate) fn remark(&self) -> &'static str {
+        if self.data == Data::Trash { " (in the trash)" } else { "" }
     }
 
     /// Whether it has files in common with a directory of its node.

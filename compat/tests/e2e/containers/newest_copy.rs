@@ -17,9 +17,7 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
     let cluster = Cluster::with_pods("newest", 2, Runtime::Auto, &["busybox"]).await?;
     start(&cluster, "db", "yesterday")?;
     a_second_pod_changes_no_owner(&cluster)?;
-    let data = cluster.lab.data_dir(&Member::Server).display().to_string();
-    let server = cluster.kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"])?;
-    snapshot(&cluster, &["save", "--server", &server, "--token-file", &format!("{data}/server-token")])?;
+    save_server(&cluster)?;
 
     cluster.kubectl.ok(&["taint", "node", "node-2", "relay:NoSchedule"])?;
     let refusal = volume(&cluster, "move data-db-0 --to node-2 --evict").err().context("it has moved")?;
@@ -30,9 +28,7 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
     write(&cluster, "db", "today")?;
     await_no_advice(&cluster)?;
 
-    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
-    std::fs::rename(&data, format!("{data}.lost"))?;
-    snapshot(&cluster, &["restore", "--data-dir", &data, "--node-name", "server"])?;
+    restore_server(&cluster)?;
     cluster.lab.revive().await?;
     cluster.pod("db-0").await_event("FailedMount", "has newer data at node-2")?;
     let refusal = volume(&cluster, "move data-db-0 --to node-2 --evict").err().context("it has moved")?;
@@ -53,6 +49,20 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
     await_rows(&cluster, "young", "new")?;
     await_no_advice(&cluster)?;
     cluster.passed()
+}
+
+fn save_server(cluster: &Cluster) -> Result<()> {
+    let data = cluster.lab.data_dir(&Member::Server).display().to_string();
+    let server = cluster.kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"])?;
+    snapshot(cluster, &["save", "--server", &server, "--token-file", &format!("{data}/server-token")])
+}
+
+/// Leaves the server stopped.
+fn restore_server(cluster: &Cluster) -> Result<()> {
+    let data = cluster.lab.data_dir(&Member::Server).display().to_string();
+    cluster.lab.kill(Role::Apiserver, &Member::Server)?;
+    std::fs::rename(&data, format!("{data}.lost"))?;
+    snapshot(cluster, &["restore", "--data-dir", &data, "--node-name", "server"])
 }
 
 /// Runs `steps` while no Node has a generation, as between a server's restore and the agents' next writes.
@@ -128,6 +138,60 @@ mod long {
         eventually("the node to take pods", || follow(&cluster, &fix))?;
         await_rows(&cluster, "db", "unpacked")?;
         ensure!(backup.join("rows").exists());
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_rebind_chooses_no_copy_while_a_silent_node_may_have_a_newer_one() -> Result<()> {
+        let cluster = Cluster::with_pods("rebindoff", 2, Runtime::Auto, &["busybox"]).await?;
+        let other = Member::Node(2);
+        start(&cluster, "db", "yesterday")?;
+        save_server(&cluster)?;
+
+        cluster.kubectl.ok(&["scale", "statefulset/db", "--replicas=0"])?;
+        cluster.kubectl.ok(&["wait", "--for=delete", "pod/db-0", "--timeout=90s"])?;
+        cluster.lab.power_off(&NODE).await?;
+        let directory = cluster.lab.state_dir(&other).join("backup");
+        std::fs::create_dir(&directory)?;
+        volume(&cluster, &format!("rebind data-db-0 --node node-2 --directory {}", directory.display()))?;
+        cluster.kubectl.ok(&["scale", "statefulset/db", "--replicas=1"])?;
+        write(&cluster, "db", "today")?;
+
+        // Only node-2 knows of the rebind.
+        cluster.lab.power_off(&other).await?;
+        restore_server(&cluster)?;
+        cluster.lab.revive_server().await?;
+        cluster.lab.start(&NODE).await?;
+        await_listed(&cluster, "Bound Present")?;
+        let refusal = volume(&cluster, "rebind data-db-0 --evict").err().context("it took the old copy")?;
+        ensure!(
+            refusal.to_string().contains("newer data of default/data-db-0 may be on node-2"),
+            "{refusal}"
+        );
+
+        cluster.lab.start(&other).await?;
+        let fix = advice(&cluster, "NewerCopy")?;
+        eventually("the node to take pods", || follow(&cluster, &fix))?;
+        await_rows(&cluster, "db", "today")?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
+    async fn a_deleted_volume_is_restored_beside_an_unused_backup() -> Result<()> {
+        let cluster = Cluster::with_pods("restoretwin", 1, Runtime::Auto, &["busybox"]).await?;
+        start(&cluster, "db", "precious")?;
+        let path = cluster.kubectl.ok(&["get", "pv", "-o", "jsonpath={.items[0].spec.local.path}"])?;
+        // What `backup restore` leaves when it is interrupted after unpacking.
+        on_node(&cluster, &format!("mkdir {path}_restored-617fdead-0"))?;
+        cluster.kubectl.ok(&["delete", "statefulset/db", "pvc/data-db-0", "--timeout=90s"])?;
+        await_listed(&cluster, "Deleted Trash")?;
+
+        let refusal = volume(&cluster, "restore default/data-db-0").err().context("it has chosen")?;
+        let choice = format!("{path} --node node-1");
+        ensure!(refusal.to_string().contains(&format!("{choice} (in the trash)")), "{refusal}");
+        volume(&cluster, &format!("restore {choice}"))?;
+        apply(&cluster, "db")?;
+        await_rows(&cluster, "db", "precious")?;
         cluster.passed()
     }
 

@@ -34,14 +34,25 @@ pub(crate) struct Rebind {
 impl Rebind {
     pub(crate) async fn run(self, client: &Client, interrupt: &Interrupt) -> Result<()> {
         let claim = self.claim.resolve(client).await?;
-        let all = inventory::read(client, UNMEASURED_PATH).await?;
+        let (nodes, reports) = inventory::reports(client, UNMEASURED_PATH).await?;
+        let silent = inventory::silent(&nodes, &reports);
+        let all = inventory::from_reports(client, &nodes, reports).await?;
         let mut volume = Volume::of_claim(client, &claim).await?;
         let before = volume.clone();
-        let newest = before.newer_copy(inventory::newest(&all, &before.name)).unwrap_or(before.location());
+        let newer = before.newer_copy(inventory::newest(&all, &before.name));
+        // The present copy would get the highest generation, and the silent node's would count as older.
+        ensure!(
+            newer.is_some() || silent.is_empty() || self.node.is_some() || self.directory.is_some(),
+            "newer data of {claim} may be on {}: run this again when all nodes answer, or give --node {} to keep \
+             the present copy",
+            silent.join(" or "),
+            before.location().node
+        );
+        let newest = newer.unwrap_or(before.location());
         let node = bind::node(client, self.node.as_deref().unwrap_or(newest.node)).await?;
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let on_node = Vec::from_iter(all.iter().filter(|it| it.node == name));
-        let path = self.path(&before, newest, &on_node)?;
+        let path = self.path(&before.name, newest, &on_node)?;
         let target = Location::new(name, &path);
         check(client, &before, target, &on_node).await?;
 
@@ -74,18 +85,27 @@ impl Rebind {
     }
 
     /// The volume's new entry, given the volumes `on_node`.
-    fn path(&self, volume: &Volume, newest: Location<'_>, on_node: &[&inventory::Volume]) -> Result<String> {
+    fn path(&self, volume: &str, newest: Location<'_>, on_node: &[&inventory::Volume]) -> Result<String> {
         if let Some(directory) = &self.directory {
             bind::check_path(directory)?;
             return Ok(PathBuf::from_iter(directory.components()).display().to_string());
         }
         let copies = on_node.iter().filter(|it| matches!(it.data, Data::Present | Data::Trash));
+        // Nodes have the same folders, so an older copy can have the newest one's path.
+        let is_older = |it: &inventory::Volume| it.name == volume && it.superseded;
         let has_newest = self.node.as_ref().is_none_or(|node| node == newest.node)
-            || copies.clone().any(|it| it.path == Path::new(newest.path));
-        match Vec::from_iter(copies.filter(|it| !has_newest && it.name == volume.name))[..] {
+            || copies.clone().any(|it| it.path == Path::new(newest.path) && !is_older(it));
+        match &Vec::from_iter(copies.filter(|it| !has_newest && it.name == volume))[..] {
             [] => Ok(newest.path.to_owned()),
             [only] => Ok(only.path.display().to_string()),
-            _ => bail!("that node has several copies of {}: give --directory", volume.name),
+            several => {
+                let paths =
+                    Vec::from_iter(several.iter().map(|it| format!("{}{}", it.path.display(), it.remark())));
+                bail!(
+                    "that node has several copies of {volume}; give --directory with one of: {}",
+                    paths.join(", ")
+                )
+            }
         }
     }
 }
@@ -120,4 +140,32 @@ async fn check(
         found.with_context(|| format!("the agent of {} is older than 0.3.0: upgrade it", target.node))?;
     ensure!(found.is_directory, "{} has no directory {directory}: see `litek8s volume list`", target.node);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_several_older_copies_none_is_chosen_for_having_the_newest_ones_path() {
+        let claim = Claim::parse("ns/data").unwrap();
+        let rebind = Rebind { claim, node: Some("n1".to_owned()), directory: None, evict: true };
+        let newest = Location::new("n2", "/s/pvc-1_ns_data");
+        let copy = |path: &str, data, superseded| inventory::Volume {
+            data,
+            superseded,
+            ..inventory::Volume::new("pvc-1".to_owned(), "n1", path.into(), None)
+        };
+        let replaced = copy(newest.path, Data::Present, true);
+        let moved = copy("/s/pvc-1_ns_data_restored-a-0", Data::Trash, true);
+
+        let refusal = rebind.path("pvc-1", newest, &[&replaced, &moved]).unwrap_err().to_string();
+        assert!(
+            refusal.ends_with("/s/pvc-1_ns_data, /s/pvc-1_ns_data_restored-a-0 (in the trash)"),
+            "{refusal}"
+        );
+        assert_eq!(rebind.path("pvc-1", newest, &[&replaced]).unwrap(), newest.path);
+        let renamed = copy(newest.path, Data::Present, false);
+        assert_eq!(rebind.path("pvc-1", newest, &[&renamed, &moved]).unwrap(), newest.path);
+    }
 }
