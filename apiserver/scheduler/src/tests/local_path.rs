@@ -313,6 +313,19 @@ fn a_pattern_gives_a_claim_its_orphan_but_not_what_another_claim_has_restored() 
 }
 
 #[test]
+fn a_node_learns_that_a_volume_has_left_a_directory_with_the_name_of_another() {
+    let (mut world, volume) = provisioned();
+    let (path, left) = (outcome(&world, "data").to_owned(), "/storage/pvc-other_default_data");
+    let recorded = json!({"number": 5, "node": "n1", "path": left});
+    let inventory = json!({"entries": {left: "pvc-other"}, "generations": {&volume: recorded}});
+    world.annotate("n1", INVENTORY, &inventory.to_string());
+    world.put(VOLUME, &volume, json!({"metadata": {"annotations": {GENERATION: "7"}}}));
+    world.settle();
+    let key = format!("{GENERATION_PREFIX}{volume}");
+    assert_eq!(world.get(Kind::Node, "n1")["metadata"]["annotations"][&key], format!("7:n2:{path}"));
+}
+
+#[test]
 fn every_node_with_a_copy_gets_the_generation_and_only_the_volumes_own_raises_it() {
     let (mut world, volume) = provisioned();
     let (path, key) = (outcome(&world, "data").to_owned(), format!("{GENERATION_PREFIX}{volume}"));

@@ -36,10 +36,14 @@ fn generation_on_disk(binder: &Binder, volume: &Volume) -> Option<u64> {
     (recorded.number > stored.number && recorded.location() == stored.location()).then_some(recorded.number)
 }
 
-/// Whether a node announces a directory of a volume, be it in the trash.
+/// Whether a node announces a directory of a volume, be it in the trash. One to which the volume was rebound may have
+/// another volume's name.
 pub(crate) fn has_copy(node: &NodeInfo, volume: &str) -> bool {
     let state = &node.local_path;
-    state.inventory.entries.values().any(|it| it == volume) || state.trash.split(',').any(|it| it == volume)
+    let (entries, recorded) = (&state.inventory.entries, state.inventory.generations.get(volume));
+    entries.values().any(|it| it == volume)
+        || state.trash.split(',').any(|it| it == volume)
+        || recorded.is_some_and(|it| it.node == node.name() && entries.contains_key(&it.path))
 }
 
 /// The copy that a move has left. It is never on the volume's own node.

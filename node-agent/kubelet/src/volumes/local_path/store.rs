@@ -255,7 +255,10 @@ impl Store {
         };
         let link = self.records.join(volume);
         if link.read_link().is_ok_and(|target| target == path) {
-            absent(fs::remove_file(self.generation_file(volume)))?;
+            // Without its generation, a directory that a backup has replaced would count as the newest.
+            if self.found().iter().all(|(other, _)| other != volume) {
+                absent(fs::remove_file(self.generation_file(volume)))?;
+            }
             self.forget_missing(volume)?;
             absent(fs::remove_file(link))
         } else {

@@ -1,6 +1,7 @@
 //! The store on a real file system.
 
 use k8s_openapi::jiff::SignedDuration;
+use litek8s_podspec::local_path::inventory::Generation;
 use tempfile::TempDir;
 
 use super::*;
@@ -77,6 +78,33 @@ fn a_deleted_volume_comes_back_for_a_pod_until_a_day_has_passed() {
     assert!(!store.collect_garbage(after(25), |_| false));
     assert!(store.open("pvc-1", &path, false).is_err());
     assert!(store.list().is_empty() && entries(trash::directory(folder_of(&path))).unwrap().is_empty());
+}
+
+#[test]
+fn a_replaced_directory_is_still_an_older_copy_when_its_successor_is_erased() {
+    for keeps_former in [true, false] {
+        let state = tempfile::tempdir().unwrap();
+        let store = Store::new(state.path(), None);
+        let [former, restored] =
+            ["pvc-1_ns_data", "pvc-1_ns_data_restored-a-0"].map(|it| store.folder.join(it));
+        store.open("pvc-1", &former, true).unwrap();
+        fs::create_dir(&restored).unwrap();
+        store.open("pvc-1", &restored, false).unwrap();
+        let generation = Generation::parse(&format!("5:n1:{}", restored.display())).unwrap();
+        store.record_generation("n1", "pvc-1", generation).unwrap();
+        if !keeps_former {
+            fs::remove_dir(&former).unwrap();
+        }
+
+        store.delete("pvc-1", &restored).unwrap();
+        assert!(!store.collect_garbage(Timestamp::now() + SignedDuration::from_hours(25), |_| false));
+        let inventory = store.inventory("n1");
+        assert_eq!(inventory.made_for("n1", "ns/data"), []);
+        assert_eq!(
+            (inventory.entries.len(), inventory.generations.len()),
+            (keeps_former.into(), keeps_former.into())
+        );
+    }
 }
 
 #[test]
