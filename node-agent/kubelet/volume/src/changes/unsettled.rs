@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | any | by a clock that advances in ticks | a file that has changed within the last tick is unsettled |
 //! | through a shared mapping | at the first write to a clean page; on tmpfs, maybe never | so is a mapped file, and any on tmpfs |
+//! | after `mprotect(2)` has made that writable | not while the page is dirty | so is a recently changed file in a read-only shared mapping |
 //! | with `O_DIRECT` | when it is submitted | so is a recently changed file that is open in that way |
 //! | `write(2)` | before it copies the data | a reader first calls [`wait_for_writes`] |
 //!
@@ -34,7 +35,8 @@ const TMPFS_MAGIC: FsWord = 0x0102_1994;
 pub struct Unsettled {
     observed: Timestamp,
     mapped: HashSet<u64>,
-    direct: HashSet<u64>,
+    /// Open with `O_DIRECT`, or in a shared mapping that is read-only for now.
+    if_recent: HashSet<u64>,
     is_tmpfs: bool,
 }
 
@@ -43,7 +45,7 @@ impl Unsettled {
     pub fn observe(root: &Path) -> io::Result<Self> {
         let is_tmpfs = rustix::fs::statfs(root)?.f_type == TMPFS_MAGIC;
         let mut this =
-            Self { observed: Timestamp::now(), mapped: HashSet::new(), direct: HashSet::new(), is_tmpfs };
+            Self { observed: Timestamp::now(), mapped: HashSet::new(), if_recent: HashSet::new(), is_tmpfs };
         for process in fs::read_dir("/proc")? {
             let process = process?;
             if process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit) {
@@ -62,7 +64,7 @@ impl Unsettled {
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
         self.has_changed_within(stat, if stat.st_ctime_nsec == 0 { COARSE_TICK } else { TICK })
             || is_file && (self.is_tmpfs || self.mapped.contains(&stat.st_ino))
-            || self.may_be_in_write(stat) && self.direct.contains(&stat.st_ino)
+            || self.may_be_in_write(stat) && self.if_recent.contains(&stat.st_ino)
     }
 
     pub(super) fn may_be_in_write(&self, stat: &Stat) -> bool {
@@ -80,14 +82,17 @@ impl Unsettled {
 
     fn add_process(&mut self, process: &Path) -> io::Result<()> {
         for line in BufReader::new(File::open(process.join("maps"))?).split(b'\n') {
-            self.mapped.extend(writable_mapping(&String::from_utf8_lossy(&line?)));
+            if let Some((inode, is_writable)) = shared_mapping(&String::from_utf8_lossy(&line?)) {
+                let files = if is_writable { &mut self.mapped } else { &mut self.if_recent };
+                files.insert(inode);
+            }
         }
         for descriptor in fs::read_dir(process.join("fdinfo"))? {
             let descriptor = descriptor?;
             if fs::read_to_string(descriptor.path()).is_ok_and(|info| is_direct_writer(&info))
                 && let Ok(file) = fs::metadata(process.join("fd").join(descriptor.file_name()))
             {
-                self.direct.insert(file.ino());
+                self.if_recent.insert(file.ino());
             }
         }
         Ok(())
@@ -107,11 +112,11 @@ fn is_out_of_reach(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::SRCH | Errno::ACCESS | Errno::PERM))
 }
 
-/// The inode in a line of proc_pid_maps(5), if writes to that memory reach the file.
-fn writable_mapping(line: &str) -> Option<u64> {
+/// The inode of a shared mapping in a line of proc_pid_maps(5), and whether that is writable.
+fn shared_mapping(line: &str) -> Option<(u64, bool)> {
     let mut fields = line.split_ascii_whitespace();
-    fields.nth(1).filter(|permissions| permissions.contains('w') && permissions.ends_with('s'))?;
-    fields.nth(2)?.parse().ok()
+    let permissions = fields.nth(1).filter(|permissions| permissions.ends_with('s'))?;
+    Some((fields.nth(2)?.parse().ok()?, permissions.contains('w')))
 }
 
 /// By proc_pid_fdinfo(5).

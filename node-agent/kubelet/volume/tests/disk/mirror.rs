@@ -82,11 +82,23 @@ fn changes_in_the_middle_of_updates_are_all_caught() {
 
 #[test]
 fn a_write_through_a_mapping_that_is_gone_by_the_freeze_is_caught() {
-    const WRITER: &str = "import mmap; f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); m[0] = 49; print(flush=True); input(); m[0] = 50";
+    catch_second_write("m[0] = 49; print(flush=True); input(); m[0] = 50");
+}
+
+#[test]
+fn a_write_through_a_mapping_that_was_read_only_at_the_scan_is_caught() {
+    catch_second_write("m[0] = 49; protect(1); print(flush=True); input(); protect(3); m[0] = 50");
+}
+
+/// `writes` is Python that writes to the mapping `m` before and after the first pass.
+fn catch_second_write(writes: &str) {
+    const SETUP: &str = "import ctypes as c, mmap
+f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); at = c.byref(c.c_char.from_buffer(m))
+def protect(how): assert c.CDLL(None).mprotect(at, c.c_size_t(1), how) == 0";
     let (_root, source, scratch) = directories();
     ["mapped", "cold"].iter().for_each(|name| put(&source.join(name), "0"));
     let mut writer = Command::new("python3")
-        .args(["-c", WRITER])
+        .args(["-c", &format!("{SETUP}\n{writes}")])
         .current_dir(&source)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
