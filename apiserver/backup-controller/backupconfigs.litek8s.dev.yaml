@@ -70,7 +70,7 @@ spec:
                   description: The zone of the schedule and of the periods of keep, such as Europe/Berlin; UTC by default.
                   type: string
                   maxLength: 64
-                suspend: {description: Nothing starts but what is requested., type: boolean}
+                suspend: {description: Nothing starts but what is requested. No backup expires., type: boolean}
                 keep:
                   description: What is kept of each claim and of the server, as by the --keep flags of restic forget.
                   type: object

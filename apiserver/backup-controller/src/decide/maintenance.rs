@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_backup::{Outcome, Reason, Task};
-use litek8s_crds::backup::Job;
+use litek8s_crds::backup::{Job, Keep};
 
 use super::{Part, Pass};
 use crate::cause::{Cause, INTERRUPTED, NODE_UNREACHABLE};
@@ -58,7 +58,8 @@ impl Pass<'_> {
         let mut snapshots = self.own_snapshots(listing);
         self.follow_listing(&snapshots, true);
         snapshots.retain(|snapshot| snapshot.tags.timeline == self.timeline);
-        let keep = self.config.spec.keep;
+        // Someone may be looking for an old backup. The empty policy keeps all complete ones.
+        let keep = if self.config.spec.suspend { Keep::default() } else { self.config.spec.keep };
         let mut ids =
             Retention { keep, zone: &settings.zone, status: &self.status, now: self.now }.expired(&snapshots);
         ids.truncate(MAX_FORGOTTEN);

@@ -28,6 +28,18 @@ fn an_empty_policy_keeps_everything() {
 }
 
 #[test]
+fn a_requested_run_expires_no_backup_while_the_config_is_suspended() {
+    let mut world = keeping(json!({"daily": 14}));
+    world.spec(json!({"suspend": true}));
+    world.request("1");
+    world.run("1m");
+    assert_eq!(world.days("db", true), ["06-01", "06-01"]);
+    world.spec(json!({"suspend": false}));
+    world.next_day();
+    assert_eq!(world.days("db", true), ["06-01", "06-02"]);
+}
+
+#[test]
 fn backups_outlast_a_lost_directory_and_a_claim_that_is_made_again() {
     let mut world = keeping(json!({"daily": 1}));
     world.fail("files", Reason::VolumeUnavailable);
