@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::ensure;
+use litek8s_daemon::mounts::parse as parse_mounts;
 
 use crate::directories::{Directories, Snapshots};
 use crate::machine::Machine;
@@ -17,6 +18,8 @@ const VOLUME_PREFIXES: [&str; 2] = ["pvc-", "imported-"];
 const TRASH: &str = ".trash";
 /// Beside it: a link to each volume, wherever that is.
 const RECORDS: &str = "volumes";
+/// Entries of every restic repository.
+const REPOSITORY: [&str; 3] = ["config", "data", "keys"];
 
 /// The snapshots that `--delete-data` may leave, if it would delete their passphrase. A directory that seems empty counts
 /// too, because its disk may not be mounted.
@@ -24,21 +27,35 @@ pub(super) fn outlasting_snapshots(machine: &Machine, directories: &Directories)
     let mounts: Vec<PathBuf> = machine.mounts().into_iter().map(|mount| mount.point).collect();
     let roots = directories.owned.iter().map(PathBuf::as_path).chain([Path::new(CONFIG_DIR)]);
     let roots = Vec::from_iter(roots.filter(|root| !machine.path(root).is_symlink()));
-    let is_deleted = |path: &Path| {
+    let fstab = machine.read("/etc/fstab").unwrap_or_default();
+    let disks = Vec::from_iter(parse_mounts(&fstab).map(|(point, _)| point).chain(mounts.clone()));
+    let is_deleted = |path: &Path, mounts: &[PathBuf]| {
         let path = machine.resolve(path);
-        roots.iter().map(|root| machine.resolve(root)).any(|root| {
-            let is_between =
-                |mount: &PathBuf| *mount != root && mount.starts_with(&root) && path.starts_with(mount);
-            path.starts_with(&root) && !mounts.iter().any(is_between)
-        })
+        // A `..` remains in a path that does not exist now, and may lead anywhere.
+        !path.components().any(|part| part == Component::ParentDir)
+            && roots.iter().map(|root| machine.resolve(root)).any(|root| {
+                let is_between =
+                    |mount: &PathBuf| *mount != root && mount.starts_with(&root) && path.starts_with(mount);
+                path.starts_with(&root) && !mounts.iter().any(is_between)
+            })
     };
     let defaults = directories.data.iter().map(|data_dir| Snapshots::in_data_dir(data_dir));
     let all =
         defaults.filter(|it| machine.exists(&it.directory)).chain(directories.snapshots.iter().cloned());
-    all.filter(|it| {
-        machine.exists(&it.passphrase) && is_deleted(&it.passphrase) && !is_deleted(&it.directory)
-    })
-    .collect()
+    all.map(|it| Snapshots { directory: follow_link(machine, &it.directory), ..it })
+        .filter(|it| machine.exists(&it.passphrase) && is_deleted(&it.passphrase, &mounts))
+        .filter(|it| !is_deleted(&it.directory, &disks))
+        .collect()
+}
+
+/// Where a path leads, even if a link's target is missing. The link itself may be deleted before a second run.
+fn follow_link(machine: &Machine, path: &Path) -> PathBuf {
+    let target = path.ancestors().find_map(|link| {
+        let mut target = link.parent()?.join(machine.path(link).read_link().ok()?);
+        target.extend(path.strip_prefix(link).ok()?);
+        Some(target)
+    });
+    machine.resolve(target.as_deref().unwrap_or(path))
 }
 
 /// Returns what stays, and why. So do the `passphrases`.
@@ -121,6 +138,10 @@ pub(super) fn delete(
     storages.append(&mut elsewhere);
     storages.retain(|storage| !machine.entries(storage).is_empty());
     storages.extend_from_slice(passphrases);
+    for folder in beside.iter().filter(|it| REPOSITORY.iter().all(|name| machine.exists(it.join(name)))) {
+        kept.push(format!("{}: a repository of backups; delete it yourself", folder.display()));
+        storages.push(folder.clone());
+    }
     let resolved: Vec<PathBuf> = storages.iter().map(|storage| machine.resolve(storage)).collect();
     for owned in &directories.owned {
         if machine.path(owned).is_symlink() {

@@ -211,3 +211,32 @@ fn the_passphrase_stays_with_a_disk_that_is_mounted_for_the_snapshots() {
     left(&fixture, true, true);
     assert_eq!([OBJECTS, PASSPHRASE, snapshot].map(|it| fixture.machine.exists(it)), [false, true, true]);
 }
+
+#[test]
+fn the_passphrase_stays_with_a_link_or_a_disk_that_is_away() {
+    for case in ["link", "dangling link", "fstab"] {
+        let fixture = server("", &[], &[OBJECTS, PASSPHRASE]);
+        let snapshots = fixture.machine.path("/var/lib/litek8s/snapshots");
+        if case == "fstab" {
+            std::fs::create_dir(snapshots).unwrap();
+            fixture.write("/etc/fstab", "nas:/a /var/lib/litek8s/snapshots nfs nofail 0 0\n");
+        } else {
+            std::os::unix::fs::symlink("../../../mnt/nas", snapshots).unwrap();
+        }
+        if case == "link" {
+            fixture.write("/mnt/nas/a.snap", "");
+        }
+        for delete_volumes in [false, true] {
+            left(&fixture, true, delete_volumes);
+            assert_eq!([OBJECTS, PASSPHRASE].map(|it| fixture.machine.exists(it)), [false, true], "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_repository_of_backups_in_the_data_directory_stays() {
+    let files = ["config", "data/00/a", "keys/a"].map(|name| format!("/var/lib/litek8s/backups/{name}"));
+    let fixture = server("", &[], &[OBJECTS]);
+    files.iter().for_each(|file| fixture.write(file, ""));
+    assert_eq!(left(&fixture, true, true), files);
+}
