@@ -13,6 +13,7 @@ use litek8s_inspect::objects::{containers, controller, is_pod_ready, ports, titl
 use litek8s_podspec::is_terminal;
 
 use crate::evidence::{ConfigMaps, Dropped, whole_config_maps};
+use crate::policies::describe_peer;
 use crate::policies::dns::subject;
 use crate::report::doubt::ERRORS_LOGGED;
 use crate::services::{has_cluster_ip, selected};
@@ -245,7 +246,7 @@ fn add(call: &Call<'_>, fault: Fault<'_>, is_confirmed: bool, report: &mut Repor
         ),
         Fault::Denied { policy, callee, port, is_egress, has_dropped, unknown_label } => {
             let (rule, peer) = if is_egress { ("egress to", callee) } else { ("ingress from", call.pods[0]) };
-            let fix = format!("if it is to connect, allow {rule} {} on {port}", denied::describe(peer));
+            let fix = format!("if it is to connect, allow {rule} {} on {port}", describe_peer(peer));
             let drops = if has_dropped { ", and has dropped packets within the last minute" } else { "" };
             let label = unknown_label
                 .map(|label| format!("; its namespaceSelector has {label}, which no namespace has"));

@@ -57,7 +57,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
                 [entry.as_str(), inventory.resolve(entry)].map(|path| Location::new(node, path));
             let is_used = |it: &Location<'_>| Location::new(it.node, inventory.resolve(it.path)) == resolved;
             if !explained.iter().any(is_used) {
-                report.findings.extend(orphan(&nodes, &volumes, name, copy));
+                report.findings.extend(orphan(cluster, &nodes, &volumes, name, copy));
             }
         }
     }
@@ -101,11 +101,12 @@ fn misplaced<'a>(
             !inventory.is_superseded(name, copy) && volume.locations().all(|known| known != copy);
         (has_it && is_current).then_some(copy)
     });
-    if let Some(copy @ Location { node, .. }) = elsewhere {
+    if let Some(copy @ Location { node, path, .. }) = elsewhere {
         let message = format!("its volume names the node {old}, but {node} has its directory");
         let delete = if is_gone { String::new() } else { format!("`kubectl delete node {old}` and ") };
         let fix = format!(
-            "if {node} is that machine or has its disk, {delete}`litek8s volume rebind {claim} --node {node} --evict`"
+            "if {node} is that machine or has its disk, {delete}\
+             `litek8s volume rebind {claim} --node {node} --directory {path} --evict`"
         );
         return Some((found("VolumeOnOtherNode", message, fix), Some(copy)));
     }
@@ -115,18 +116,30 @@ fn misplaced<'a>(
 }
 
 /// The finding about a directory that was made for the volume `name`, and that no PersistentVolume has.
-fn orphan(nodes: &Inventories, volumes: &[Volume<'_>], name: &str, copy: Location<'_>) -> Option<Finding> {
+fn orphan(
+    cluster: &Snapshot,
+    nodes: &Inventories,
+    volumes: &[Volume<'_>],
+    name: &str,
+    copy: Location<'_>,
+) -> Option<Finding> {
     let (Location { node, path, .. }, claim) = (copy, claim_of(copy.path)?);
     let is_older = volumes.iter().any(|it| it.name == name && it.stored.number > 0)
         || inventory::newest(nodes.values(), name).is_some_and(|newest| newest.location() != copy);
     let (reason, what) = if is_older { ("OlderCopy", "an earlier copy") } else { ("OrphanedVolume", "data") };
+    let present = claim.split_once('/').and_then(|(namespace, name)| cluster.claims.named(namespace, name));
+    let bound = present.and_then(|it| it.spec.as_ref()?.volume_name.as_deref());
     let reuse = if volumes.iter().any(|it| it.claim.as_ref() == Some(&claim)) {
         format!(
             "`litek8s volume rebind {claim} --node {node} --directory {path} --evict` serves it instead of the \
              claim's present data, which is kept"
         )
+    } else if bound.is_some_and(|other| !other.is_empty() && other != name) {
+        format!(
+            "`litek8s volume restore {path} --node {node} --claim NAMESPACE/NAME` gives it to a new claim"
+        )
     } else {
-        format!("`litek8s volume restore {name} --node {node}` gives it to that claim")
+        format!("`litek8s volume restore {path} --node {node}` gives it to that claim")
     };
     let message = format!("it has {what} of the claim {claim}, and no PersistentVolume");
     let finding =
@@ -144,6 +157,19 @@ mod tests {
     use crate::fixture::{all, cluster};
 
     const PATH: &str = "/s/pvc-1_n_db";
+
+    #[test]
+    fn a_claim_with_a_volume_of_another_kind_is_not_offered_its_former_directory() {
+        let inventory = json!({"entries": {PATH: "pvc-1"}}).to_string();
+        for (volume, needs_new_claim) in [("nfs", true), ("pvc-1", false), ("", false)] {
+            let (mut cluster, mut report) = (cluster(&[]), Report::default());
+            cluster.nodes = all(json!([{"metadata": {"name": "b", "annotations": {INVENTORY: inventory}}}]));
+            cluster.claims =
+                all(json!([{"metadata": {"namespace": "n", "name": "db"}, "spec": {"volumeName": volume}}]));
+            check(&cluster, &mut report);
+            assert_eq!(report.findings[0].cure.contains("--claim"), needs_new_claim, "{volume}");
+        }
+    }
 
     #[test]
     fn only_a_disagreement_of_disks_and_volumes_is_found() {

@@ -19,6 +19,9 @@ use crate::ingresses::{self, Controllers};
 use crate::services::{self, has_cluster_ip, selected, target_port};
 use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 
+/// They differ among the pods of one application.
+const GENERATED_LABELS: [&str; 6] = ["-hash", "pod-name", "pod-index", "-uid", "job-name", "-generation"];
+
 /// An address that only a rule for everybody admits.
 const NOBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED);
 
@@ -66,6 +69,15 @@ pub(crate) fn denying(reason: &Reason) -> Option<String> {
     }
 }
 
+/// A pod as a rule would select it.
+pub(crate) fn describe_peer(pod: &Pod) -> String {
+    let own =
+        pod.labels().iter().filter(|(label, _)| !GENERATED_LABELS.iter().any(|end| label.ends_with(end)));
+    let labels = Vec::from_iter(own.map(|(label, value)| format!("{label}={value}"))).join(",");
+    let labels = if labels.is_empty() { labels } else { format!(" with {labels}") };
+    format!("the pods{labels} in the namespace {}", pod.namespace().unwrap_or_default())
+}
+
 /// One pod of a Service, with its address.
 pub(crate) fn sample<'a>(cluster: &'a Snapshot, service: &Service) -> Option<(&'a Pod, IpAddr)> {
     selected(service, &cluster.pods).into_iter().find_map(|pod| Some((pod, *pod_addresses(pod).first()?)))
@@ -91,10 +103,7 @@ fn controller_denied(
         None => (denying(&verdict.ingress.reason)?, "ingress from", proxy),
     };
     let message = format!("{policy} keeps the ingress controller, {}, from {port} of its pods", title(proxy));
-    let cure = format!(
-        "allow {rule} the namespace with the label kubernetes.io/metadata.name={}",
-        peer.namespace()?
-    );
+    let cure = format!("allow {rule} {} on {port}", describe_peer(peer));
     Some(services::finding(Severity::Warning, service, "ControllerNotAdmitted", message).with_cure(cure))
 }
 
@@ -136,4 +145,36 @@ fn may_admit(rule: &NetworkPolicyIngressRule, protocol: &str, number: i32) -> bo
             }
     };
     rule.ports.as_ref().is_none_or(|ports| ports.is_empty() || ports.iter().any(covers))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::fixture::{all, cluster};
+
+    #[test]
+    fn only_the_controller_is_to_be_admitted_and_only_to_its_port() {
+        let pod = |namespace: &str, app: &str, ip: &str| {
+            json!({"metadata": {"namespace": namespace, "name": app, "uid": app, "labels": {"app": app}},
+                "spec": {"nodeName": "a"}, "status": {"phase": "Running", "podIP": ip}})
+        };
+        let mut cluster = cluster(&[]);
+        cluster.namespaces = all(json!([{"metadata": {"name": "n"}}, {"metadata": {"name": "edge"}}]));
+        cluster.pods = all(json!([pod("n", "web", "10.42.0.2"), pod("edge", "proxy", "10.42.0.3")]));
+        cluster.services = all(json!([{"metadata": {"namespace": "n", "name": "web"},
+            "spec": {"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080, "protocol": "TCP"}]}}]));
+        cluster.policies = all(json!([{"metadata": {"namespace": "n", "name": "deny"},
+            "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}}]));
+        let (input, proxy) = (cluster.policy_input().unwrap(), cluster.pods.named("edge", "proxy").unwrap());
+        let ingress = from_value(json!({"metadata": {"namespace": "n"}})).unwrap();
+        let backend = from_value(json!({"name": "web", "port": {"number": 80}})).unwrap();
+        let cure = controller_denied(&cluster, &Model::new(&input), proxy, &ingress, &backend).unwrap().cure;
+        assert!(
+            cure.starts_with("allow ingress from the pods with app=proxy in the namespace edge on "),
+            "{cure}"
+        );
+        assert!(cure.contains("8080"), "{cure}");
+    }
 }

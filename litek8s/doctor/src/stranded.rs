@@ -5,6 +5,7 @@ use kube::ResourceExt;
 use litek8s_inspect::objects::{controller, key};
 use litek8s_inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};
 use litek8s_podspec::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
+use litek8s_podspec::local_path::inventory::Generation;
 use litek8s_podspec::{claim_name, fence, matches_node, matches_node_selector};
 
 use crate::backups::restore_fix;
@@ -122,11 +123,16 @@ fn local_volume(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
         let selector = spec.node_affinity.as_ref()?.required.as_ref()?;
         let node = only_failed(cluster, |node| matches_node_selector(selector, node))?;
         let message = format!("{node}, and has the data of its claim {claim}, so it can run nowhere else");
-        let cure = format!(
-            "bring {0} back. If it is gone for good and stays off, `kubectl delete node {0}`, {1}",
-            node.name,
-            restore_fix(cluster, &format!("{namespace}/{claim}"))
-        );
+        // Only a volume of `local-path` can get a backup on another node.
+        let cure =
+            match spec.local.as_ref().and_then(|local| Generation::of(volume.annotations(), &local.path)) {
+                Some(_) => format!(
+                    "bring {0} back. If it is gone for good and stays off, `kubectl delete node {0}`, {1}",
+                    node.name,
+                    restore_fix(cluster, &format!("{namespace}/{claim}"))
+                ),
+                None => format!("bring {} back", node.name),
+            };
         Some(match node.state.is_lost() {
             true => waits(pod, node, "VolumeOnLostNode", message)
                 .with_cure(cure)
@@ -140,10 +146,32 @@ fn local_volume(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use litek8s_podspec::failover::CONDITION_REACHABLE;
+    use litek8s_podspec::local_path::NODE;
     use serde_json::{Value, from_value, json};
 
     use super::*;
     use crate::fixture::{all, cluster};
+
+    #[test]
+    fn a_node_is_to_be_deleted_only_for_a_volume_that_can_be_rebound() {
+        let mut cluster = cluster(&[("dead", &[[CONDITION_REACHABLE, "False", "Dead"]])]);
+        let on_dead = json!({"nodeSelectorTerms": [{"matchFields": [
+            {"key": "metadata.name", "operator": "In", "values": ["dead"]}]}]});
+        let pod = json!({"metadata": {"namespace": "n", "name": "p"},
+            "spec": {"containers": [], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
+        for (annotations, is_local_path) in [(json!({NODE: "dead"}), true), (json!({}), false)] {
+            cluster.volumes =
+                all(json!([{"metadata": {"annotations": annotations}, "status": {"phase": "Bound"},
+                "spec": {"local": {"path": "/s/v"}, "claimRef": {"namespace": "n", "name": "data"},
+                    "nodeAffinity": {"required": on_dead}}}]));
+            let cure = problem(&cluster, &from_value(pod.clone()).unwrap()).unwrap().cure;
+            assert_eq!(
+                ["delete node", "volume rebind"].map(|it| cure.contains(it)),
+                [is_local_path; 2],
+                "{cure}"
+            );
+        }
+    }
 
     #[test]
     fn the_taint_is_advised_only_where_it_helps() {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use litek8s_inspect::objects::{ports, title};
 use litek8s_policy_compiler::model::{Connection, Model};
@@ -13,9 +12,6 @@ use crate::evidence::Dropped;
 use crate::policies::{denying, sample};
 use crate::services::{selected, target_port};
 use crate::{Area, Finding, Report, Severity, Snapshot};
-
-/// They differ among the pods of one application.
-const GENERATED_LABELS: [&str; 6] = ["-hash", "pod-name", "pod-index", "-uid", "job-name", "-generation"];
 
 pub(super) fn check(cluster: &Snapshot, calls: &[Call<'_>], drops: &BTreeSet<Dropped>, report: &mut Report) {
     let mut unexplained = drops.clone();
@@ -94,13 +90,4 @@ fn unknown_label(cluster: &Snapshot, policy: &str, is_egress: bool) -> Option<St
         cluster.namespaces.iter().all(|one| one.labels().get(*label) != Some(*value))
     })?;
     Some(format!("{label}={value}"))
-}
-
-/// A pod as a rule would select it.
-pub(super) fn describe(pod: &Pod) -> String {
-    let own =
-        pod.labels().iter().filter(|(label, _)| !GENERATED_LABELS.iter().any(|end| label.ends_with(end)));
-    let labels = Vec::from_iter(own.map(|(label, value)| format!("{label}={value}"))).join(",");
-    let labels = if labels.is_empty() { labels } else { format!(" with {labels}") };
-    format!("the pods{labels} in the namespace {}", pod.namespace().unwrap_or_default())
 }
