@@ -93,7 +93,8 @@ impl PeerCertificate {
     fn check_holder(&self, replica: &Replica, view: &View) -> Result<bool, Failure> {
         if self.member.as_ref().is_some_and(|member| !roster::is_member(replica, view, member)) {
             return Err(Status::unauthorized(
-                "Unauthorized: this server or witness is no member; it can join again after `litek8s server reset`",
+                "Unauthorized: this server or witness is no member; it can join again after `litek8s server reset` \
+                 with its --data-dir",
             ));
         }
         let Some((keys, own)) = &self.node else { return Ok(true) };

@@ -18,7 +18,13 @@ const KEYS: [&str; 5] = [
 /// A file that is written only after the store was created.
 pub(super) const AFTER_STORE: &str = "pki/peer.crt";
 
-pub(super) const RESTORE: &str = "restore a snapshot (`litek8s server snapshot restore --replace`)";
+/// The way back for a server whose `directory` is damaged.
+pub(super) fn restore_advice(directory: &Path) -> String {
+    format!(
+        "restore a snapshot (`litek8s server snapshot restore FILE --replace --data-dir {}`)",
+        directory.display()
+    )
+}
 
 /// Refuses to start a new cluster in a directory that has held one, and has lost its store.
 pub(super) fn check_store(directory: &Path) -> anyhow::Result<()> {
@@ -33,9 +39,10 @@ pub(super) fn check_store(directory: &Path) -> anyhow::Result<()> {
     );
     ensure!(
         !(gone && directory.join(AFTER_STORE).exists()),
-        "{} is missing or empty, although a server has run here: put it back, or {RESTORE}. To begin an empty cluster \
+        "{} is missing or empty, although a server has run here: put it back, or {}. To begin an empty cluster \
          with the same keys, which ends all pods and gives applications new, empty volumes, remove {}",
         store.display(),
+        restore_advice(directory),
         directory.join(AFTER_STORE).display()
     );
     Ok(())
@@ -55,8 +62,9 @@ pub(super) fn check_beside_store(directory: &Path, replica: &Replica, clustered:
     if let Some(key) = KEYS.iter().map(|key| directory.join(key)).find(|key| used && !key.exists()) {
         bail!(
             "{} is missing, and a new one would invalidate the cluster's credentials: put it back, copy it from another \
-             server, or {RESTORE}",
-            key.display()
+             server, or {}",
+            key.display(),
+            restore_advice(directory)
         );
     }
     Ok(())
@@ -73,7 +81,8 @@ pub(super) fn advise(error: anyhow::Error, directory: &Path, clustered: bool) ->
     );
     let join = if clustered { join.as_str() } else { "" };
     anyhow::anyhow!(
-        "{error:#}. Next: {join}put the file back as it was when the server ended, or {RESTORE}. If a file end-* is \
-         named above, removing it starts the server without the lost writes"
+        "{error:#}. Next: {join}put the file back as it was when the server ended, or {}. If a file end-* is \
+         named above, removing it starts the server without the lost writes",
+        restore_advice(directory)
     )
 }

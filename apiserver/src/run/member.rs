@@ -13,7 +13,7 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::servers::{ServerUrl, ServersFile, Told};
 use litek8s_raft::{Config, OpenError, Replica};
 
-use super::data_dir::{RESTORE, advise, check_store};
+use super::data_dir::{advise, check_store, restore_advice};
 use super::startup::Startup;
 use crate::options::Options;
 use crate::options::settings::Settings;
@@ -199,8 +199,9 @@ async fn join(
         let (note, key) = (options.data_dir.join(NOTE), options.data_dir.join("pki/ca.key"));
         ensure!(
             !(note.exists() && key.exists()),
-            "{} has the keys of a cluster and nothing of its state: join with --server and --token-file, or {RESTORE}",
-            options.data_dir.display()
+            "{} has the keys of a cluster and nothing of its state: join with --server and --token-file, or {}",
+            options.data_dir.display(),
+            restore_advice(&options.data_dir)
         );
         return Ok(None);
     };

@@ -219,8 +219,10 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
         // A witness's certificate must not suffice to join under another id.
         demand_token(ctx)?;
         if roster::was_removed(&api.replica, &api.replica.view(), id) {
-            let text =
-                format!("{} was removed: it can join again after `litek8s server reset`", candidate.name);
+            let text = format!(
+                "{} was removed: it can join again after `litek8s server reset` with its --data-dir",
+                candidate.name
+            );
             return Err(Status::new(422, Reason::Invalid, text));
         }
         // Only for a new id: a server that is known by this id has merely moved, whichever server has its old address

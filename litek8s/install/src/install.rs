@@ -103,8 +103,10 @@ fn apply(
     let restart = || systemd::restart(machine, &unit, options.timeout(), interrupt);
     let Outcome::Ended(lines) = restart()? else { return Ok(()) };
     let ended = format!("{unit} ended before it was ready. Its last lines:\n{lines}");
-    let retried =
-        "systemd starts it again; correct its flags with `litek8s install`, or run `litek8s uninstall`";
+    let retried = format!(
+        "systemd starts it again; correct its flags with `litek8s install {}`, or run `litek8s uninstall`",
+        plan.service.role.name()
+    );
     match rollback {
         Rollback::None => bail!("{ended}\n{retried}"),
         Rollback::Advice(advice) => bail!("{ended}\n{retried}.\n{advice}"),

@@ -64,7 +64,10 @@ pub(crate) fn text(machine: &Machine, service: &Service, source: Option<IpAddr>,
     let kubeconfig = if is_shared { SHARED_KUBECONFIG } else { KUBECONFIG_LINK };
     let mut text = format!("\nUse the cluster:\n  export KUBECONFIG={kubeconfig}\n  kubectl get nodes\n");
     let Some(listen) = service.listen.iter().find(|listen| !listen.ip().is_loopback()) else {
-        return text + "To let other machines join:\n  litek8s install server --listen 0.0.0.0:6443\n";
+        let port = service.listen.first().map_or(6443, SocketAddr::port);
+        return format!(
+            "{text}To let other machines join:\n  litek8s install server --listen 0.0.0.0:{port}\n"
+        );
     };
     if let Some(vip) = service.api_vip.first() {
         let vip = SocketAddr::new(*vip, listen.port());
@@ -127,6 +130,7 @@ mod tests {
         );
         let with_vip = printed("--listen 0.0.0.0:6443 --api-vip 10.0.0.9,2001:db8::9", false);
         assert!(with_vip.contains("merge FILE --server https://10.0.0.9:6443\n"), "{with_vip}");
+        assert!(printed("--listen 127.0.0.1:7443", true).ends_with("install server --listen 0.0.0.0:7443\n"));
         assert!(!printed(flags, false).contains("for-"));
         assert!(single.contains(&format!("--token for-nodes\n{TOKEN_HINT}")), "{single}");
         assert!(printed(flags, false).ends_with(&format!("--token TOKEN\n{TOKEN_HINT}")));

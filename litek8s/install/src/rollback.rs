@@ -65,7 +65,7 @@ impl Rollback {
         Ok(Self::Advice(format!(
             "The upgrade was not undone, because this version may have changed the stored data. To go back, run this; \
              if the earlier version then refuses the data, a server has a snapshot *-before-upgrade-*, for this version's \
-             `litek8s server snapshot restore --replace`:\n  {commands}"
+             `litek8s server snapshot restore FILE --replace` with the server's --data-dir:\n  {commands}"
         )))
     }
 }

@@ -128,8 +128,8 @@ impl Keyring {
     pub(super) fn open(disk: &dyn Disk, data_dir: &Path) -> anyhow::Result<Self> {
         let (path, store) = (data_dir.join(DIRECTORY).join(FILE), data_dir.join("raft"));
         let next_step = format!(
-            "Put the file back. If it is lost, join the other servers again after `litek8s server reset --data-dir {}`; \
-             without others, go back to a snapshot with `litek8s server snapshot restore --replace`",
+            "Put the file back. If it is lost, join the other servers again after `litek8s server reset --data-dir {0}`; \
+             without others, go back to a snapshot with `litek8s server snapshot restore FILE --replace --data-dir {0}`",
             data_dir.display()
         );
         let text = files::read_if_exists(&path).with_context(|| format!("read {}", path.display()))?;
