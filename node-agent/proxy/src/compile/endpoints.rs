@@ -84,7 +84,9 @@ impl<'a> Endpoints<'a> {
             let has_ended =
                 endpoint.state == State::Ready && observations.disconnected.contains(&endpoint.address.ip());
             // A host's firewall may reject the probe of a UDP port that never answers, such as syslog's.
-            let is_unanswered = !endpoint.is_node && observations.unanswered.contains(&target);
+            let may_reject = endpoint.is_node
+                || (protocol != Protocol::Tcp && self.facts.topology.is_node_address(endpoint.address.ip()));
+            let is_unanswered = !may_reject && observations.unanswered.contains(&target);
             let rank = match earlier.get(&target) {
                 _ if endpoint.rank.is_last_resort() => Rank::Unproven,
                 _ if has_choice && has_ended => Rank::Failing,

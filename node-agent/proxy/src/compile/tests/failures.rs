@@ -142,6 +142,19 @@ fn neither_a_terminating_pod_that_ends_nor_an_unanswered_host_is_probed() {
 }
 
 #[test]
+fn a_host_without_a_node_name_is_probed_only_for_tcp() {
+    let mut by_hand = slice("web", "web", &[HERE, "10.99.0.3 there"]);
+    by_hand["endpoints"][1]["nodeName"].take();
+    let mut index = index(by_hand);
+    index.apply(node_at("there", 2, "10.99.0.3", "home"));
+    index.apply(peers(&[("there", Reachable)]));
+    index.take_dirty();
+    let [tcp, udp] = [Protocol::Tcp, Protocol::Udp].map(|it| (it, SocketAddr::from(([10, 99, 0, 3], 8080))));
+    index.apply(Event::Unanswered([tcp, udp].into()));
+    assert_eq!(index.take_dirty()[0].1.probes, [tcp].into());
+}
+
+#[test]
 fn a_cut_off_endpoint_is_ready_for_whoever_reaches_it() {
     let mut cut_off =
         slice("web", "web", &["10.42.1.5 here down", "10.42.2.5 there down", "10.42.2.6 there down"]);
