@@ -1,4 +1,4 @@
-//! The verbs over a real store in a temporary directory, with requests like those of clients.
+//! The verbs over a real store, with requests like those of clients.
 
 mod agent_watches;
 mod apply;
@@ -23,6 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
+use litek8s_raft::disk::MemoryDisk;
 use litek8s_raft::{Config, Replica};
 use litek8s_store::Limits;
 use serde_json::{Value, json};
@@ -63,7 +64,9 @@ impl Server {
     /// The same with these limits for the history.
     async fn remembering(history: Limits) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let config = Config { history, ..Config::new(dir.path().join("data"), "test") };
+        // Nothing stops the replica, so its log would write into a directory that is being removed.
+        let disk = Arc::new(MemoryDisk::new());
+        let config = Config { history, disk: Some(disk), segment_size: 1 << 20, ..Config::new("", "test") };
         let replica = Replica::open(config).await.unwrap();
         let api = Arc::new_cyclic(|api| Api {
             replica,

@@ -169,4 +169,5 @@ async fn an_answer_comes_with_metadata_and_conditions_keep_their_order() {
     let kept = admin.send(Method::PUT, &format!("{REQUESTS}/mine/status"), Some(&status)).await.json();
     let types: Vec<_> = kept["status"]["conditions"].as_array().unwrap().iter().map(|c| &c["type"]).collect();
     assert_eq!(types, ["Looked", "Approved", "Kept"], "{kept}");
+    server.stop().await;
 }

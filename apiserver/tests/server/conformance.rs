@@ -29,6 +29,7 @@ async fn a_review_is_answered_as_asked_and_never_as_a_table() {
         (&read["kind"], &read["status"]["allowed"]),
         (&json!("SelfSubjectAccessReview"), &json!(true))
     );
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,6 +86,7 @@ async fn devices_and_volume_attributes_are_kept() {
     changed["parameters"]["iops"] = json!("10");
     let refused = admin.send(http::Method::PUT, &format!("{attributes}/fast"), Some(&changed)).await;
     assert_eq!(refused.code, StatusCode::UNPROCESSABLE_ENTITY, "{}", refused.text());
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,6 +108,7 @@ async fn a_pod_can_be_relabelled_and_its_image_changed() {
     larger["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
     let refused = admin.send(http::Method::PUT, &format!("{pods}/p"), Some(&larger)).await;
     assert_eq!(refused.code, StatusCode::UNPROCESSABLE_ENTITY, "{}", refused.text());
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,6 +141,7 @@ async fn a_new_object_has_the_status_of_its_type() {
         .send(http::Method::PATCH, &format!("{devices}/d/status"), Some(&patch))
         .await;
     assert_eq!(patched.json()["status"], json!({"allocation": {"devices": {}}}), "{}", patched.text());
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,6 +160,7 @@ async fn a_pod_of_a_missing_runtime_class_is_refused() {
     admin.post("/apis/node.k8s.io/v1/runtimeclasses", &class).await;
     let made = admin.post(pods, &pod).await;
     assert_eq!(made.json()["spec"]["overhead"], json!({"cpu": "10m"}), "{}", made.text());
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,4 +186,5 @@ async fn events_are_selected_by_the_names_of_either_version() {
         let found = admin.get(&format!("{path}?fieldSelector={selector}")).await.json();
         assert_eq!(found["items"].as_array().map(Vec::len), Some(1), "{selector}: {found}");
     }
+    server.stop().await;
 }

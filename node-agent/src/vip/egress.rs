@@ -246,8 +246,15 @@ mod tests {
         stream.write_all(format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}\n").as_bytes()).await
     }
 
-    #[tokio::test]
-    async fn a_pod_waits_for_an_older_service_that_the_watch_has_not_delivered() {
+    #[test]
+    fn a_pod_waits_for_an_older_service_that_the_watch_has_not_delivered() {
+        // It outlives the runtime, whose end waits for a checkpoint that is being written.
+        let directory = tempfile::tempdir().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(wait_for_an_older_service(directory.path()));
+    }
+
+    async fn wait_for_an_older_service(directory: &Path) {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let (listener, delivered) =
             (TcpListener::bind("127.0.0.1:0").await.unwrap(), CancellationToken::new());
@@ -258,10 +265,10 @@ mod tests {
                 tokio::spawn(answer(stream, signal.clone()));
             }
         });
-        let (directory, (owner, _events)) = (tempfile::tempdir().unwrap(), mpsc::channel(8));
+        let (owner, _events) = mpsc::channel(8);
         let client = Client::from_kube(config.try_into().unwrap(), "n1");
         let (gate, follow) =
-            EgressGate::new(client, directory.path(), owner, watch::channel(GatewaySource::Listed).1);
+            EgressGate::new(client, directory, owner, watch::channel(GatewaySource::Listed).1);
         tokio::spawn(follow);
         timeout(GUARD_TIMEOUT, gate.known.clone().wait_for(|known| known.listed)).await.unwrap().unwrap();
 

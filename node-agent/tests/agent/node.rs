@@ -65,7 +65,8 @@ impl Place {
                 tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
             runtime.block_on(async {
                 place.wire().await;
-                test(place).await;
+                // The directory outlives the runtime, whose tasks write into it.
+                test(place.clone()).await;
             });
         };
         netns.run(inside).unwrap();

@@ -449,8 +449,20 @@ async fn a_compaction_that_fails_is_made_up_for() {
 /// Builds the storage for openraft's suite, with a disk of its own for each test.
 struct Builder(Flushing);
 
-impl StoreBuilder<TypeConfig, LogStorage, Machine, tempfile::TempDir> for Builder {
-    async fn build(&self) -> Result<(tempfile::TempDir, LogStorage, Machine), StorageError<TypeConfig>> {
+/// Ends the log's thread, which writes the end marker, before its directory is removed.
+struct Files {
+    log: Log,
+    _directory: tempfile::TempDir,
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        self.log.stop();
+    }
+}
+
+impl StoreBuilder<TypeConfig, LogStorage, Machine, Files> for Builder {
+    async fn build(&self) -> Result<(Files, LogStorage, Machine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = match self.0 {
             Flushing::Inline | Flushing::Task => Arc::new(MemoryDisk::new()),
@@ -462,7 +474,7 @@ impl StoreBuilder<TypeConfig, LogStorage, Machine, tempfile::TempDir> for Builde
         let (snapshots, state) = Snapshots::open(disk, limits).unwrap();
         let state = state.unwrap_or_else(|| State::empty(limits, false));
         let machine = Machine::new(state, snapshots, limits, self.0, u64::MAX);
-        Ok((directory, LogStorage::new(log, 0), machine))
+        Ok((Files { log: log.clone(), _directory: directory }, LogStorage::new(log, 0), machine))
     }
 }
 
