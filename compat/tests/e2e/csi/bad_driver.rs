@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use super::NODE_2;
 use super::cluster::CsiCluster;
 use super::driver::{ATTACH, DETACH, EXPAND, Fault, NAME, PUBLISH, STAGE, UNPUBLISH, UNSTAGE, subjects};
-use super::objects::{block, pod, writers};
+use super::objects::{block, claim, pod, writers};
 
 const KINDS: [&str; 5] = ["error", "uncertain", "nonsense", "hang", "crash"];
 
@@ -19,6 +19,7 @@ async fn every_failed_call_is_reported_and_retried_and_harms_no_other_pod() -> R
 fn scenarios(csi: &CsiCluster) -> Result<()> {
     csi.create(&writers(&["bystander"], &NODE_2))?;
     csi.await_running(&["bystander"])?;
+    detached_while_mounted(csi).context("detached while mounted")?;
     let mounted = mounts(csi).context("mounts")?;
     expansions(csi).context("expansions")?;
     statistics(csi).context("statistics")?;
@@ -40,6 +41,36 @@ fn healthy_pod_comes_and_goes(csi: &CsiCluster, name: &str) -> Result<()> {
     csi.await_running(&[name])?;
     csi.delete(&[name])?;
     csi.driver.await_call(name, DETACH, "ok").map(drop)
+}
+
+/// A mount that the driver fails to unstage serves the next pod, unless the volume has left the node meanwhile.
+fn detached_while_mounted(csi: &CsiCluster) -> Result<()> {
+    let (user, faults) = (|name| pod(name, &NODE_2, &["stale"]), [Fault::new("stale", UNSTAGE, "error")]);
+    csi.driver.inject(&faults)?;
+    csi.create(&[claim("stale", "directory", "ReadWriteOnce"), user("first")])?;
+    csi.await_running(&["first"])?;
+    csi.delete(&["first"])?;
+    csi.driver.await_faults(&faults)?;
+    csi.create(&[user("second")])?;
+    csi.await_running(&["second"])?;
+
+    let volume = csi.get(&["pvc/stale"], "{.spec.volumeName}")?;
+    let path = format!(r#"{{.items[?(@.spec.source.persistentVolumeName=="{volume}")].metadata.name}}"#);
+    csi.driver.expect_forced_detach("stale")?;
+    csi.kubectl(&["delete", "volumeattachment", "--wait=false", &csi.get(&["volumeattachments"], &path)?])?;
+    csi.driver.await_call("stale", DETACH, "ok")?;
+    csi.create(&[user("third")])?;
+    csi.await_event("third", "FailedMount", "delete the earlier pods")?;
+    csi.delete(&["second"])?;
+    csi.await_event("third", "FailedMount", "mounted again: UnmountDevice failed")?;
+    csi.driver.end_faults()?;
+    csi.await_running(&["third"])?;
+    let mut records = csi.driver.records()?;
+    records.retain(|it| it.subject == "stale" && [UNSTAGE, STAGE, PUBLISH].contains(&it.call.as_str()));
+    let calls = Vec::from_iter(records.iter().map(|it| (it.call.as_str(), it.outcome.as_str())));
+    ensure!(calls.ends_with(&[(UNSTAGE, "ok"), (STAGE, "ok"), (PUBLISH, "ok")]), "{calls:?}");
+    csi.delete(&["third"])?;
+    csi.await_deleted(&["third"])
 }
 
 /// Returns the faults, whose pods run.

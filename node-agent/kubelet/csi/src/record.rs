@@ -34,6 +34,9 @@ pub(crate) struct Record {
     pub(crate) id: VolumeId,
     /// Whether it belongs in the Node's `volumesInUse`.
     pub(crate) attached: bool,
+    /// The UID of the VolumeAttachment under which the first of the mounts was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) attachment: Option<String>,
     pub(crate) mounts: BTreeMap<PathBuf, Mount>,
 }
 
@@ -57,8 +60,14 @@ impl Record {
         }
     }
 
+    /// Whether the volume was detached under its mounts. What the kernel has cached of it may then be outdated.
+    pub(crate) fn was_detached(&self, attachment: &str) -> bool {
+        !self.mounts.is_empty() && self.attachment.as_ref().is_some_and(|first| first != attachment)
+    }
+
     /// The mounts are gone, but the driver may have state of its own to undo.
     pub(crate) fn rebooted(&mut self) {
+        self.attachment = None;
         self.mounts.values_mut().for_each(|mount| mount.state = State::Uncertain);
     }
 

@@ -116,4 +116,17 @@ mod tests {
         store("second").update(record).unwrap();
         assert!(!file.exists());
     }
+
+    #[test]
+    fn mounts_belong_to_their_attachment_until_a_boot() {
+        let directory = tempfile::tempdir().unwrap();
+        let store =
+            |boot: &str| Store { directory: directory.path().to_owned(), boot_id: Some(boot.to_owned()) };
+        let mut record = serde_json::from_str::<Stored>(RELEASED).unwrap().volume;
+        assert!(!record.was_detached("a"));
+        record.attachment = Some("a".to_owned());
+        store("first").save(record).unwrap();
+        let detached = |boot| ["a", "b"].map(|uid| store(boot).load().0[0].was_detached(uid));
+        assert_eq!([detached("first"), detached("second")], [[false, true], [false, false]]);
+    }
 }

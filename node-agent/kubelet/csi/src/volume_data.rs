@@ -62,7 +62,7 @@ pub(crate) fn reconstruct(root: &Root, damaged: &BTreeSet<String>) -> Vec<Record
         let id = VolumeId { driver: data.driver_name, handle: data.volume_handle };
         if damaged.contains(&sha256(&id.unique_name())) {
             let record =
-                records.entry(id.clone()).or_insert(Record { id, attached: true, mounts: BTreeMap::new() });
+                records.entry(id.clone()).or_insert(Record { id, attached: true, ..Record::default() });
             record
                 .mounts
                 .insert(path, Mount { pod_uid, name: data.name, block: false, state: State::Uncertain });

@@ -1,5 +1,6 @@
 //! Waits until a volume is attached to this node and will stay so. The node never attaches or detaches anything itself.
 
+use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentStatus};
@@ -16,17 +17,25 @@ use crate::request::Request;
 
 /// After how long a pod is told why it waits.
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+const DETACHED: &str = "the volume was detached from this node while mounted, and has to be mounted again";
+
+/// The default is that of a volume that needs no attachment.
+#[derive(Default)]
+pub(super) struct Attachment {
+    uid: Option<String>,
+    pub(super) publish_context: Map,
+}
 
 impl Worker {
-    /// Returns the publish context. The CSIDriver must have been listed. Cancel-safe.
-    pub(super) async fn wait_for_attachment(&mut self, request: &Request) -> Result<Map, Failure> {
+    /// The CSIDriver must have been listed. Cancel-safe.
+    pub(super) async fn wait_for_attachment(&mut self, request: &Request) -> Result<Attachment, Failure> {
         let (name, mut nodes) = (request.id.unique_name(), self.shared.client.node());
         let deadline = Instant::now() + REPORT_INTERVAL;
         loop {
             if request.inline
                 || self.csi_driver.get().is_some_and(|driver| driver.spec.attach_required == Some(false))
             {
-                return Ok(Map::new());
+                return Ok(Attachment::default());
             }
             if nodes.borrow_and_update().as_ref().is_some_and(|node| attached(node).any(|one| one == name)) {
                 break;
@@ -40,25 +49,51 @@ impl Worker {
         let failed = |cause: String| request.failed(Operation::Attach, cause);
         self.record.attached = true;
         self.shared.in_use.acquire(&name).await.map_err(failed)?;
-        let status = self.attachment_status().await.map_err(failed)?;
+        let (uid, status) = self.get_attachment().await.map_err(failed)?;
         if !status.attached {
             return Err(failed("its VolumeAttachment is not attached".to_owned()).into());
         }
-        Ok(status.attachment_metadata.unwrap_or_default())
+        Ok(Attachment { uid, publish_context: status.attachment_metadata.unwrap_or_default() })
     }
 
-    async fn attachment_status(&self) -> Result<VolumeAttachmentStatus, String> {
+    /// Lets no further pod use the mounts of an earlier attachment: another node may have written to the volume since.
+    pub(super) async fn unstage_if_detached(
+        &mut self,
+        request: &Request,
+        attachment: &Attachment,
+    ) -> Result<(), String> {
+        // Its driver expects other writers.
+        let is_shared = request.has_access_mode("ReadWriteMany") || request.has_access_mode("ReadOnlyMany");
+        let Some(uid) = attachment.uid.as_ref().filter(|_| !is_shared) else { return Ok(()) };
+        if self.record.was_detached(uid) {
+            if self.record.is_ready(&request.target) {
+                return Ok(());
+            }
+            if self.record.targets().any(|(path, _)| path != request.target) {
+                return Err(format!("{DETACHED}: delete the earlier pods that use it on this node"));
+            }
+            let staging = self.record.staging().map(Path::to_owned);
+            for path in [&request.target].into_iter().chain(&staging) {
+                self.undo(path).await.map_err(|error| format!("{DETACHED}: {error}"))?;
+            }
+        }
+        self.record.attachment = Some(uid.clone());
+        Ok(())
+    }
+
+    /// The UID and the status of the VolumeAttachment.
+    async fn get_attachment(&self) -> Result<(Option<String>, VolumeAttachmentStatus), String> {
         let name = self.record.id.attachment(self.shared.client.node_name());
         let attachments = Api::<VolumeAttachment>::all(self.shared.client.kube());
         let attachment = send("get the VolumeAttachment", attachments.get(&name)).await?;
         match attachment.metadata.deletion_timestamp {
             Some(_) => Err("volume attachment is being deleted".to_owned()),
-            None => Ok(attachment.status.unwrap_or_default()),
+            None => Ok((attachment.metadata.uid, attachment.status.unwrap_or_default())),
         }
     }
 
     async fn explain(&self, request: &Request) -> Error {
-        let Some(error) = self.attachment_status().await.ok().and_then(|status| status.attach_error) else {
+        let Some(error) = self.get_attachment().await.ok().and_then(|(_, status)| status.attach_error) else {
             return request.failed(Operation::Attach, "the volume is not attached to this node yet");
         };
         let cause = error.message.unwrap_or_default();

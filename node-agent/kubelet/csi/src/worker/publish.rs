@@ -8,12 +8,13 @@ use k8s_openapi::api::storage::v1::CSIDriverSpec;
 use litek8s_client::EventType;
 use tokio_util::sync::CancellationToken;
 
+use super::attachment::Attachment;
 use super::{Failure, Worker};
 use crate::api;
 use crate::disk::{self, blocking};
 use crate::driver::Driver;
 use crate::error::Operation;
-use crate::messages::{Capability, Map, PublishRequest, StageRequest};
+use crate::messages::{Capability, PublishRequest, StageRequest};
 use crate::record::State;
 use crate::request::Request;
 
@@ -21,7 +22,7 @@ use crate::request::Request;
 struct Prerequisites {
     driver: Arc<Driver>,
     spec: CSIDriverSpec,
-    publish_context: Map,
+    attachment: Attachment,
 }
 
 impl Worker {
@@ -32,8 +33,9 @@ impl Worker {
             () = entry.goal_changed.notified() => return Err(Failure::Interrupted),
             given = self.prerequisites(request) => given?,
         };
-        let staging =
-            self.stage(request, &given).await.map_err(|cause| request.failed(Operation::Stage, cause))?;
+        let failed = |cause: String| request.failed(Operation::Stage, cause);
+        self.unstage_if_detached(request, &given.attachment).await.map_err(failed)?;
+        let staging = self.stage(request, &given).await.map_err(failed)?;
         // Staging can take minutes.
         if entry.unwanted(&request.target).now_or_never().is_some() {
             return Err(Failure::Interrupted);
@@ -56,10 +58,10 @@ impl Worker {
         let absent = |cause: String| request.failed(first_call, cause);
         // Nothing is attached without the driver, and its absence is the better explanation.
         self.shared.registry.require(&request.id.driver).await.map_err(absent)?;
-        let publish_context = self.wait_for_attachment(request).await?;
+        let attachment = self.wait_for_attachment(request).await?;
         let driver = self.shared.registry.require(&request.id.driver).await.map_err(absent)?;
         let spec = self.csi_driver.get().map(|object| object.spec.clone()).unwrap_or_default();
-        Ok(Prerequisites { driver, spec, publish_context })
+        Ok(Prerequisites { driver, spec, attachment })
     }
 
     /// Returns the staging path, if the volume has one.
@@ -79,7 +81,7 @@ impl Worker {
         let secrets = api::secret(&self.shared.client, request.source.node_stage_secret_ref.as_ref()).await?;
         let message = StageRequest {
             volume_id: request.id.handle.clone(),
-            publish_context: given.publish_context.clone(),
+            publish_context: given.attachment.publish_context.clone(),
             staging_target_path: path.display().to_string(),
             volume_capability: Some(request.capability(&given.driver.capabilities)),
             secrets,
@@ -107,7 +109,7 @@ impl Worker {
         }
         let message = PublishRequest {
             volume_id: request.id.handle.clone(),
-            publish_context: given.publish_context.clone(),
+            publish_context: given.attachment.publish_context.clone(),
             staging_target_path: staging.clone().unwrap_or_default().display().to_string(),
             target_path: request.target.display().to_string(),
             volume_capability: Some(request.capability(&given.driver.capabilities)),
