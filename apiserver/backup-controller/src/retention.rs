@@ -44,7 +44,9 @@ impl Retention<'_> {
         }
         // A node whose clock is behind makes its last backups look like old ones.
         for task in self.status.tasks() {
-            let confirmed = task.confirmed.iter().rev().take(self.keep.last.try_into().unwrap_or(0));
+            let present =
+                task.confirmed.iter().rev().filter(|id| snapshots.iter().any(|it| it.id.starts_with(*id)));
+            let confirmed = present.take(self.keep.last.try_into().unwrap_or(0));
             for id in confirmed.chain(task.last_backup.iter().map(|last| &last.snapshot)) {
                 expired.retain(|snapshot| !snapshot.id.starts_with(id));
             }

@@ -24,6 +24,7 @@ struct World {
     store: Store,
     now: Timestamp,
     repository: Option<Vec<Snapshot>>,
+    repository_id: &'static str,
     /// Each job that was started, as `NODE TASK`.
     log: Vec<String>,
     events: Vec<Event>,
@@ -47,6 +48,7 @@ impl World {
             store: Store::new(Limits::default()),
             now: "2026-06-01T12:00:00Z".parse().unwrap(),
             repository: None,
+            repository_id: "r1",
             log: Vec::new(),
             events: Vec::new(),
             running: BTreeMap::new(),
@@ -193,7 +195,7 @@ impl World {
         }
         let snapshots = self.repository.as_mut().ok_or(Cause::new(Reason::NotFound, "no config file"))?;
         let mut outcome = Outcome::default();
-        (outcome.repository_id, outcome.snapshots) = ("r1".to_owned(), snapshots.clone());
+        (outcome.repository_id, outcome.snapshots) = (self.repository_id.to_owned(), snapshots.clone());
         outcome.snapshots.sort_by_key(|it| it.time.0);
         if let Task::Forget { ids, .. } = task {
             snapshots.retain(|it| !ids.contains(&it.id));

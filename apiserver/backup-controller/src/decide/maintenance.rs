@@ -63,6 +63,9 @@ impl Pass<'_> {
         let mut ids =
             Retention { keep, zone: &settings.zone, status: &self.status, now: self.now }.expired(&snapshots);
         ids.truncate(MAX_FORGOTTEN);
+        for task in self.status.claims.values_mut().chain([&mut self.status.server]) {
+            task.confirmed.retain(|confirmed| !ids.iter().any(|id| id.starts_with(confirmed)));
+        }
         let is_full =
             self.status.tasks().filter_map(|it| it.failure.as_ref()).any(|it| Cause::of(it).is(Reason::Full));
         // After a failure, snapshots may have been forgotten and their data not pruned.

@@ -58,6 +58,12 @@ impl Pass<'_> {
             let message = format!("{location} was the repository {known:.10}, and is now {id:.10}");
             self.record(&Part::Repository, "Warning", "RepositoryChanged", message);
             self.status.last_check_time = None;
+            // A short ID cannot be extended now. Without it, a restore from that disk would prefer an older backup.
+            for task in self.status.claims.values_mut().chain([&mut self.status.server]) {
+                if task.confirmed.iter().any(|id| id.len() < CONFIRMED_DIGITS) {
+                    task.confirmed.clear();
+                }
+            }
         }
         self.follow_listing(&self.own_snapshots(outcome), is_another);
     }
@@ -78,8 +84,12 @@ impl Pass<'_> {
             if is_final {
                 let extended = |id: &String| {
                     let mut named = own.clone().filter(|it| it.id.starts_with(id));
-                    let only = named.next().filter(|_| named.next().is_none())?;
-                    Some(format!("{:.CONFIRMED_DIGITS$}", only.id))
+                    match (named.next(), named.next()) {
+                        (Some(only), None) => Some(format!("{:.CONFIRMED_DIGITS$}", only.id)),
+                        // It may be on another of the disks that take turns.
+                        (None, _) if id.len() >= CONFIRMED_DIGITS => Some(id.clone()),
+                        (None | Some(_), _) => None,
+                    }
                 };
                 task.confirmed = task.confirmed.iter().filter_map(extended).collect();
             }

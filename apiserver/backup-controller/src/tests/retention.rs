@@ -172,3 +172,51 @@ fn backups_that_the_status_does_not_list_expire_as_new_ones_come() {
     assert_eq!(world.days("db", true), ["06-03", "06-04"]);
     assert_eq!(world.status().claims["app/db"].confirmed.len(), 2);
 }
+
+/// Replaces the repository by the `spare` one.
+fn rotate(world: &mut World, spare: &mut (&'static str, Option<Vec<Snapshot>>)) {
+    std::mem::swap(&mut world.repository_id, &mut spare.0);
+    std::mem::swap(&mut world.repository, &mut spare.1);
+}
+
+#[test]
+fn each_of_two_rotated_disks_keeps_what_the_policy_says() {
+    let (mut world, mut spare) = (keeping(json!({"daily": 3})), ("r2", Some(Vec::new())));
+    for _ in 0..6 {
+        rotate(&mut world, &mut spare);
+        world.next_day();
+        world.next_day();
+    }
+    assert_eq!(["db", ""].map(|it| world.days(it, true)), [["06-09", "06-12", "06-13"]; 2]);
+    assert_eq!(world.status().claims["app/db"].confirmed.len(), 6);
+    rotate(&mut world, &mut spare);
+    assert_eq!(world.days("db", true), ["06-07", "06-10", "06-11"]);
+}
+
+#[test]
+fn the_backups_of_another_disk_do_not_count_among_the_last() {
+    let (mut world, mut spare) = (keeping(json!({"last": 2})), ("r2", Some(Vec::new())));
+    world.next_day();
+    for snapshot in world.repository.iter_mut().flatten().filter(|it| it.time.0 > world.now - span("1h")) {
+        snapshot.time.0 -= span("240h");
+    }
+    for _ in 0..2 {
+        rotate(&mut world, &mut spare);
+        world.next_day();
+    }
+    assert_eq!(world.days("db", true), ["06-01", "05-23", "06-04"]);
+}
+
+#[test]
+fn a_disk_whose_last_backup_was_never_listed_has_no_confirmed_one() {
+    let (mut world, mut spare) = (World::backed_up(), ("r2", Some(Vec::new())));
+    world.fail("check", Reason::Unreachable);
+    world.next_day();
+    assert_eq!(world.status().claims["app/db"].confirmed.len(), 2);
+    world.fault = None;
+    rotate(&mut world, &mut spare);
+    world.next_day();
+    let confirmed = &world.status().claims["app/db"].confirmed;
+    assert_eq!(confirmed.len(), 1);
+    assert!(world.repository.iter().flatten().any(|it| it.id.starts_with(&confirmed[0])));
+}
