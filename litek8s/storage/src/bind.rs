@@ -33,7 +33,7 @@ pub(crate) struct Restore {
     /// The claim that gets it, instead of its last one
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Option<Claim>,
-    /// Its node, if several have it
+    /// Its node, if several have it or another does not answer
     #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
     node: Option<String>,
 }
@@ -72,7 +72,9 @@ impl Restore {
         if let Some(claim) = &mut self.claim {
             *claim = claim.resolve(client).await?;
         }
-        let all = inventory::read(client, UNMEASURED_PATH).await?;
+        let (nodes, reports) = inventory::reports(client, UNMEASURED_PATH).await?;
+        let silent = inventory::silent(&nodes, &reports);
+        let all = inventory::from_reports(client, &nodes, reports).await?;
         let volume = self.choose(&all)?;
         let last = || Claim::parse(volume.claim.as_deref()?).ok();
         let claim = self.claim.or_else(last).context("its last claim is not known: give --claim")?;
@@ -91,6 +93,15 @@ impl Restore {
                 volume.path.display()
             );
         } else {
+            // This copy gets the highest generation, and a silent node's would count as older.
+            ensure!(
+                silent.is_empty() || self.node.is_some(),
+                "newer data of {} may be on {}: run this again when all nodes answer, or give --node {} to use \
+                 that node's copy",
+                volume.name,
+                silent.join(" or "),
+                volume.node
+            );
             let generation = Generations::read(client).await?.next(&volume.name, 0).to_string();
             let metadata = json!({"name": volume.name, "annotations": {GENERATION: generation}});
             create(client, metadata, &volume.node, &volume.path, &claim).await?;

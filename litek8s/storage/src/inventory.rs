@@ -90,7 +90,8 @@ pub(crate) fn silent(nodes: &[Node], reports: &Reports) -> Vec<String> {
     with_volumes(nodes).filter(|name| !reports.contains_key(name)).collect()
 }
 
-fn with_volumes(nodes: &[Node]) -> impl Iterator<Item = String> {
+/// The names of the nodes that may have volumes.
+pub(crate) fn with_volumes(nodes: &[Node]) -> impl Iterator<Item = String> {
     nodes.iter().filter(|node| node.annotations().contains_key(local_path::DIRECTORY)).map(Node::name_any)
 }
 

@@ -177,6 +177,22 @@ mod long {
     }
 
     #[tokio::test]
+    async fn a_restore_chooses_no_copy_while_a_node_is_silent() -> Result<()> {
+        let cluster = Cluster::with_pods("restoreoff", 2, Runtime::Auto, &["busybox"]).await?;
+        start(&cluster, "db", "precious")?;
+        cluster.kubectl.ok(&["delete", "statefulset/db", "pvc/data-db-0", "--timeout=90s"])?;
+        await_listed(&cluster, "Deleted Trash")?;
+        cluster.lab.power_off(&Member::Node(2)).await?;
+
+        let refusal = volume(&cluster, "restore default/data-db-0").err().context("it has chosen")?;
+        ensure!(refusal.to_string().contains("may be on node-2"), "{refusal}");
+        volume(&cluster, "restore default/data-db-0 --node node-1")?;
+        apply(&cluster, "db")?;
+        await_rows(&cluster, "db", "precious")?;
+        cluster.passed()
+    }
+
+    #[tokio::test]
     async fn a_deleted_volume_is_restored_beside_an_unused_backup() -> Result<()> {
         let cluster = Cluster::with_pods("restoretwin", 1, Runtime::Auto, &["busybox"]).await?;
         start(&cluster, "db", "precious")?;

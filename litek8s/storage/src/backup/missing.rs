@@ -9,7 +9,6 @@ use litek8s_backup::Snapshot;
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_crds::backup::has_opted_out;
-use litek8s_podspec::local_path::DIRECTORY;
 use litek8s_podspec::local_path::transfer::Location;
 
 use super::catalog::{Catalog, Choice};
@@ -35,14 +34,10 @@ pub(super) async fn inventory(client: &Client) -> Result<Vec<Volume>> {
         let nodes = litek8s_client::list::<Node>(client, Selector::all())
             .await
             .context("failed to list the nodes")?;
-        let mut reports = Vec::new();
-        for node in nodes.iter().filter(|node| node.annotations().contains_key(DIRECTORY)) {
-            let name = node.name_any();
-            reports.push(async move {
-                inventory::directories(client, &name, UNMEASURED_PATH).await.map(|it| (name, it))
-            });
-        }
-        let reports = try_join_all(reports).await?.into_iter().collect();
+        let reports = try_join_all(inventory::with_volumes(&nodes).map(|name| async move {
+            inventory::directories(client, &name, UNMEASURED_PATH).await.map(|it| (name, it))
+        }));
+        let reports = reports.await?.into_iter().collect();
         inventory::from_reports(client, &nodes, reports).await
     };
     retry(read).await.context(
