@@ -19,7 +19,7 @@ use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat,
 use rustix::io::Errno;
 
 use crate::walk::{is_directory, open_child, open_directory, proc_path};
-pub use unsettled::{CLOCK_TICK, Unsettled, wait_for_writes};
+pub use unsettled::{CLOCK_TICK, Unsettled, wait_for_tick, wait_for_writes};
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 

@@ -103,7 +103,7 @@ impl<'a> Partial<'a> {
     /// The next backup has this snapshot as its parent, and restic trusts equal times. A file that was written through a mapping
     /// after restic had read it may still have them, so they are changed, durably, before the snapshot exists.
     fn touch_changed(&self) -> Result<Survey, Failure> {
-        std::thread::sleep(changes::CLOCK_TICK);
+        changes::wait_for_tick(&self.source.directory).map_err(|error| self.source.failure(error))?;
         let (survey, _) = self.scan(&mut |entry| entry.touch())?;
         if survey.has_changed {
             let sync = || Ok(rustix::fs::syncfs(File::open(&self.source.directory)?)?);

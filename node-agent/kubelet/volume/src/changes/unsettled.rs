@@ -62,7 +62,7 @@ impl Unsettled {
     #[must_use]
     pub fn contains(&self, stat: &Stat) -> bool {
         let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        self.has_changed_within(stat, if stat.st_ctime_nsec == 0 { COARSE_TICK } else { TICK })
+        self.has_changed_within(stat, tick(stat))
             || is_file && (self.is_tmpfs || self.mapped.contains(&stat.st_ino))
             || self.may_be_in_write(stat) && self.if_recent.contains(&stat.st_ino)
     }
@@ -97,6 +97,17 @@ impl Unsettled {
         }
         Ok(())
     }
+}
+
+/// The time within which two changes of this file may get the same change time.
+fn tick(stat: &Stat) -> SignedDuration {
+    if stat.st_ctime_nsec == 0 { COARSE_TICK } else { TICK }
+}
+
+/// Returns when a change below `root` gets a later time than all that were made before the call.
+pub fn wait_for_tick(root: &Path) -> io::Result<()> {
+    std::thread::sleep(tick(&rustix::fs::stat(root)?).unsigned_abs());
+    Ok(())
 }
 
 /// Returns when the `write(2)` calls that had begun have ended. They hold the inode's lock, which ext4, Btrfs and F2FS take for

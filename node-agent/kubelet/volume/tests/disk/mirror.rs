@@ -11,7 +11,7 @@ use litek8s_volume::changes::{self, Baseline, CLOCK_TICK, Writers};
 use litek8s_volume::mirror::Mirror;
 use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
 
-use super::{names, put, text};
+use super::{isolated, names, put, text};
 
 /// Not in `/tmp`: on a tmpfs, every file counts as changed.
 fn directories() -> (tempfile::TempDir, PathBuf, PathBuf) {
@@ -112,6 +112,21 @@ def protect(how): assert c.CDLL(None).mprotect(at, c.c_size_t(1), how) == 0";
     assert!(writer.wait().unwrap().success());
     let root = finish(&mut mirror);
     assert_eq!([text(&root.join("mapped")), text(&root.join("cold"))], ["2", "\0"]);
+}
+
+#[test]
+fn a_touch_after_a_tick_shows_on_a_disk_that_stores_whole_seconds() {
+    isolated(|scratch| {
+        let script = "mkdir disk; mkfs.ext4 -q -I 128 image 4M; mount -o loop image disk";
+        assert!(Command::new("sh").args(["-ec", script]).current_dir(scratch).status().unwrap().success());
+        let (root, file) = (scratch.join("disk"), scratch.join("disk/file"));
+        put(&file, "0");
+        let before = file.metadata().unwrap();
+        assert_eq!(before.ctime_nsec(), 0);
+        changes::wait_for_tick(&root).unwrap();
+        changes::scan(&root, Writers::Running, &mut |entry| entry.touch()).unwrap();
+        assert!(file.metadata().unwrap().ctime() > before.ctime());
+    });
 }
 
 #[test]
