@@ -16,7 +16,7 @@ use litek8s_manifests::Object;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{api_path, resources};
@@ -76,15 +76,7 @@ impl Server {
         let (client, readiness, shutdown) =
             (transport::client(config)?, server.readiness(), CancellationToken::new());
         let (task, deadline) = (tokio::spawn(server.run(None, shutdown.clone())), Instant::now() + TIMEOUT);
-        loop {
-            let state = readiness();
-            match state {
-                Ok(()) => break,
-                Err(why) if task.is_finished() || Instant::now() > deadline => bail!("{why}"),
-                Err(_) => sleep(POLL_INTERVAL).await,
-            }
-        }
-        Ok(Self {
+        let this = Self {
             client,
             resources: BTreeMap::new(),
             versions: BTreeMap::new(),
@@ -92,7 +84,18 @@ impl Server {
             shutdown,
             task,
             _directory: directory,
-        })
+        };
+        loop {
+            let state = readiness();
+            match state {
+                Ok(()) => return Ok(this),
+                Err(why) if this.task.is_finished() || Instant::now() > deadline => {
+                    let _ = timeout(TIMEOUT, this.stop()).await;
+                    bail!("{why}")
+                }
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
     }
 
     pub(crate) async fn stop(self) {
