@@ -15,12 +15,13 @@ const PYTHON_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python
 #[tokio::test]
 async fn the_python_client_finds_what_it_expects() -> Result<()> {
     let cluster = Cluster::up("cpython", 0).await?;
-    let packages = tool("python")?;
+    let (packages, cache) = (tool("python")?, tempfile::tempdir()?);
     let output = cluster
         .kubectl
         .with_client("python3")?
         .command(&[PYTHON_CLIENT])
         .env("PYTHONPATH", packages)
+        .env("TMPDIR", cache.path())
         .output()
         .context("start python3")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -233,11 +233,12 @@ fn a_revoked_token_loses_the_port_and_its_session(cluster: &Cluster) -> Result<(
     let kubectl = |line: &str| cluster.kubectl.ok(&line.split(' ').collect::<Vec<_>>());
     kubectl("create serviceaccount ops")?;
     kubectl("create clusterrolebinding ops --clusterrole cluster-admin --serviceaccount default:ops")?;
-    let (token, file) = (kubectl("create token ops")?, tempfile::NamedTempFile::new()?);
+    let (token, directory) = (kubectl("create token ops")?, tempfile::tempdir()?);
+    let file = directory.path().join("config");
     let mut config = cluster.kubectl.json(&["config", "view", "--flatten"])?;
     config["users"][0]["user"] = json!({"token": token.trim()});
     std::fs::write(&file, config.to_string())?;
-    let ops = litek8s_compat::Kubectl::new(file.path())?;
+    let ops = litek8s_compat::Kubectl::new(&file)?;
     let mut exec = ops.command(&["exec", "prometheus", "--", "sh", "-c", "echo; exec sleep 600"]);
     let mut session = exec.stdout(Stdio::piped()).spawn()?;
     session.stdout.as_mut().context("no pipe")?.read_exact(&mut [0])?;
