@@ -179,6 +179,10 @@ impl<'a> Allocator<'a> {
                 self.next.wishes.insert(wish, since);
                 continue;
             }
+            if self.await_successors(table, &claim).is_some() {
+                self.next.wishes.insert(wish, since);
+                continue;
+            }
             if let Some(most) = rules.moves_per_minute
                 && self.next.moves.len() as u64 >= most
             {

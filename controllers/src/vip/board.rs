@@ -39,6 +39,8 @@ pub(crate) enum Why {
     Unreleased(Timestamp),
     /// Its node does not answer, and has until this time to return.
     AwaitsHolder(Timestamp),
+    /// It has to leave, but a successor has until this time to report a takeover.
+    AwaitsSuccessor(Timestamp),
     /// Its only endpoints are on other nodes, which do not answer and may return.
     AwaitsEndpoint,
     /// Its site is cut off or just back.
@@ -67,6 +69,7 @@ impl Why {
             | Self::Forwarded
             | Self::Unreleased(_)
             | Self::AwaitsHolder(_)
+            | Self::AwaitsSuccessor(_)
             | Self::AwaitsEndpoint
             | Self::CutOff(_)
             | Self::Assigned => None,

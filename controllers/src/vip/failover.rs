@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use litek8s_crds::{VipSuccessor, names};
 
+use super::allocate::later;
 use super::damping::Heartbeat;
 use super::facts::AddressFact;
 use super::gather::{Objects, is_eligible};
@@ -17,6 +18,9 @@ pub(crate) struct Failover {
     pub(crate) outages: Outages,
     /// The nodes whose Leases are not current, so that they may have a takeover still to report.
     pub(crate) overdue: BTreeSet<String>,
+    /// The nodes that have not renewed their Leases since the controller's start or an outage of the API, each with the
+    /// time at which its Lease expires.
+    pub(crate) unrenewed: BTreeMap<String, Timestamp>,
     /// The outages that stand in place of a node's `Ready: True`, by UID of the VipAddress.
     pub(crate) recorded: BTreeMap<String, Outage>,
     /// `status.successors`, by UID of the VipAddress.
@@ -41,6 +45,9 @@ impl Failover {
         for lease in &objects.leases {
             if !lease.is_current(now) {
                 this.overdue.insert(lease.node.clone());
+            }
+            if !lease.was_renewed {
+                this.unrenewed.insert(lease.node.clone(), later(lease.heard, lease.timeouts.expiry()));
             }
             let Some(takeovers) = &lease.takeovers else { continue };
             this.capable.insert(lease.node.clone());

@@ -403,6 +403,7 @@ fn explain(seat: &Seat<'_>, table: &Table<'_>, allocator: &Allocator<'_>) -> Str
         Why::CutOff(Grace::Open) => "it stays while its site is cut off".to_owned(),
         Why::CutOff(Grace::Until(end)) => format!("its site is back, and has until {end} to report"),
         Why::AwaitsHolder(until) => format!("the node does not answer, and has until {until} to return"),
+        Why::AwaitsSuccessor(until) => format!("a successor may hold it, and has until {until} to report"),
         Why::AwaitsEndpoint => "it stays while the nodes of its endpoints may return".to_owned(),
         Why::Frozen => "nothing changes while its network or the VipConfig cannot be used".to_owned(),
         Why::Leaving(None) => "its endpoints are terminating, and no other node has a ready one".to_owned(),

@@ -100,6 +100,8 @@ impl Site {
 }
 
 mod long {
+    use nix::sys::signal::Signal;
+
     use super::*;
     use crate::manifests::{config, list, network};
 
@@ -168,7 +170,11 @@ mod long {
         site.stays(&first, &second, || true)?;
         site.cluster.lab.power_off(&first).await?;
         site.await_served_by(&second)?;
+        // The controller finds the server's pod not ready before it has the report of the takeover.
+        site.cluster.lab.signal(Role::Agent, &second, Signal::SIGSTOP)?;
         site.cluster.lab.reboot(&Member::Server).await?;
+        std::thread::sleep(Duration::from_secs(1));
+        site.cluster.lab.signal(Role::Agent, &second, Signal::SIGCONT)?;
         site.stays(&second, &Member::Server, || site.is_assigned_to(&second))?;
         site.cluster.passed()
     }

@@ -1,7 +1,7 @@
 //! Decides whether an address stays on the node that has it. That is the node of its VipAddress, unless a successor
 //! reports a takeover.
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 
 use super::{Allocator, later};
 use crate::runtime::outage::{Grace, Outage};
@@ -14,6 +14,8 @@ use crate::vip::networks::Network;
 
 /// How long a kernel keeps an address that its agent does not renew.
 const ADDRESS_LIFETIME: SignedDuration = SignedDuration::from_secs(60);
+/// How often a move checks for its successors' renewals, which trigger no round unless they report a change.
+const RENEWAL_POLL_INTERVAL: SignedDuration = SignedDuration::from_millis(200);
 
 /// The present node of an address.
 struct Before {
@@ -70,6 +72,21 @@ impl<'a> Allocator<'a> {
             Before { node: node.clone(), index: object.spec.index, slot, moved: None, reason },
             Why::Adopted { from },
         ))
+    }
+
+    /// Until when an address must not move, because a successor has not renewed its Lease since the API was away. That
+    /// node may hold the address, and would drop it for one that died meanwhile.
+    ///
+    /// A dead node's address does not wait, or the death of a leader would delay the failover of its own VIPs.
+    pub(super) fn await_successors(&mut self, table: &Table<'a>, claim: &Claim<'_>) -> Option<Timestamp> {
+        let failover = &self.details.failover;
+        claim.network.filter(|network| !network.is_anycast(table.fact.egress))?;
+        let object = claim.object.filter(|object| !failover.is_dead(&object.spec.node))?;
+        let successors = failover.successors_of(object).iter().filter(|next| !failover.is_dead(&next.node));
+        let expiries = successors.filter_map(|next| failover.unrenewed.get(&next.node).copied());
+        let until = expiries.max().filter(|until| self.now < *until)?;
+        self.wake_at(later(self.now, RENEWAL_POLL_INTERVAL));
+        Some(until)
     }
 
     /// Updates the grace period of an address. Without a server's verdict, its site counts as cut off while no node of
@@ -132,7 +149,14 @@ impl<'a> Allocator<'a> {
                     kept.push((position, before, why));
                 }
                 Ok(why) => kept.push((position, before, why)),
-                Err(cause) => table.seats[position].left = Some((before.node, cause)),
+                Err(cause) => match self.await_successors(table, &claim) {
+                    Some(until) => {
+                        // A wait for terminating endpoints that has ended must not begin again.
+                        self.next.leaving.extend(self.memory.leaving.get(&key).map(|since| (key, *since)));
+                        kept.push((position, before, Why::AwaitsSuccessor(until)));
+                    }
+                    None => table.seats[position].left = Some((before.node, cause)),
+                },
             }
         }
         kept.sort_by_key(|(position, before, _)| (before.index, *position));

@@ -1,7 +1,10 @@
 //! Successors, takeovers, nodes without an endpoint, and sites that are cut off.
 
 use super::*;
+use crate::runtime::liveness::LeaseFact;
 use crate::vip::details::ServiceDetails;
+use crate::vip::failover::Failover;
+use crate::vip::gather::Objects;
 use crate::vip::membership::Exclusion;
 
 /// A controller and its cluster. The nodes `a` to `c` are on the VipNetwork, and `d` is in another site.
@@ -67,10 +70,19 @@ impl World {
         (heartbeat.heard, heartbeat.is_dead) = (self.facts.now, false);
         self.details.failover.outages.remove(name);
         self.details.failover.overdue.remove(name);
+        self.details.failover.unrenewed.remove(name);
         for address in self.facts.addresses.iter_mut().filter(|address| address.spec.node == name) {
             address.ready = true;
             self.details.failover.recorded.remove(&address.uid);
         }
+    }
+
+    /// The API is back, and these nodes have not renewed their Leases yet.
+    fn relist(&mut self, nodes: &[&str]) {
+        let lease =
+            |node: &&str| LeaseFact { node: (*node).into(), heard: self.facts.now, ..LeaseFact::default() };
+        let objects = Objects { leases: nodes.iter().map(lease).collect(), ..Objects::default() };
+        self.details.failover.unrenewed = Failover::of(&objects, self.facts.now).unrenewed;
     }
 
     /// Returns the state at the end of the silence.
@@ -169,6 +181,66 @@ fn a_takeover_is_awaited_and_adopted_in_one_round() {
     world.facts.addresses.clear();
     world.memory = Memory::default();
     assert_eq!(world.after(1), "c: .10#1 Ready", "a new controller completes it");
+}
+
+#[test]
+fn after_an_outage_of_the_api_a_vip_moves_only_when_its_successors_have_reported() {
+    let causes: [fn(&mut World); 3] = [
+        |world| world.endpoints(&[("b", 1), ("c", 1)]),
+        |world| world.facts.nodes[0].unfit = Some("is not ready".into()),
+        |world| {
+            world.facts.config.as_mut().unwrap().spec.rebalance.stabilization_seconds = 0;
+            world.facts.services[0].endpoints[0].terminating = true;
+        },
+    ];
+    for cause in causes {
+        let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1), ("c", 1)]);
+        world.after(0);
+        world.relist(&["b", "c"]);
+        cause(&mut world);
+        assert_eq!(world.after(5), "a: .10#1 Ready");
+        world.reconnect("c");
+        world.take_over("c");
+        assert_eq!(world.after(0), "c: .10#1 Ready");
+    }
+}
+
+#[test]
+fn the_wait_for_a_successor_ends_with_its_renewal_its_expiry_or_a_death() {
+    let ends: [fn(&mut World); 4] = [
+        |world| world.reconnect("c"),
+        |world| world.facts.now += SignedDuration::from_secs(6),
+        |world| world.fail(&["c"], Outage::Dead),
+        |world| world.fail(&["a"], Outage::Dead),
+    ];
+    for end in ends {
+        let mut world = World::new("Local", &[10], &[("a", 1), ("b", 1), ("c", 1)]);
+        world.after(0);
+        world.relist(&["c", "d"]);
+        world.endpoints(&[("b", 1), ("c", 1)]);
+        assert_eq!(world.after(0), "a: .10#1 Ready");
+        let wake = decide_with(&world.facts, &world.details, &world.memory).wake.unwrap();
+        assert!(wake < world.facts.now + SignedDuration::from_secs(1));
+        end(&mut world);
+        assert_eq!(world.after(0), "b: .10#1 Ready");
+    }
+}
+
+#[test]
+fn a_move_that_is_due_waits_for_a_successor_and_stays_due() {
+    for (terminating, expected) in [(false, "a: .10#1; b: .11#2 Ready"), (true, "b: .10#1 .11#2 Ready")] {
+        let mut world = World::new("Local", &[10, 11], &[("a", 1)]);
+        world.facts.services[0].terminating = Terminating::Keep;
+        world.after(0);
+        world.endpoints(&[("a", 1), ("b", 1)]);
+        world.facts.services[0].endpoints[0].terminating = terminating;
+        world.after(0);
+        world.facts.now += SignedDuration::from_secs(600);
+        world.relist(&["b"]);
+        assert_eq!(world.after(0), "a: .10#1 .11#2 Ready");
+        world.reconnect("b");
+        assert_eq!(world.after(0), expected);
+    }
 }
 
 #[test]
