@@ -129,17 +129,17 @@ fn orphan(
     let (reason, what) = if is_older { ("OlderCopy", "an earlier copy") } else { ("OrphanedVolume", "data") };
     let present = claim.split_once('/').and_then(|(namespace, name)| cluster.claims.named(namespace, name));
     let bound = present.and_then(|it| it.spec.as_ref()?.volume_name.as_deref());
+    // With --node, `restore` does not check that this is the newest copy.
+    let source = if is_older { format!("{path} --node {node}") } else { path.to_owned() };
     let reuse = if volumes.iter().any(|it| it.claim.as_ref() == Some(&claim)) {
         format!(
             "`litek8s volume rebind {claim} --node {node} --directory {path} --evict` serves it instead of the \
              claim's present data, which is kept"
         )
     } else if bound.is_some_and(|other| !other.is_empty() && other != name) {
-        format!(
-            "`litek8s volume restore {path} --node {node} --claim NAMESPACE/NAME` gives it to a new claim"
-        )
+        format!("`litek8s volume restore {source} --claim NAMESPACE/NAME` gives it to a new claim")
     } else {
-        format!("`litek8s volume restore {path} --node {node}` gives it to that claim")
+        format!("`litek8s volume restore {source}` gives it to that claim")
     };
     let message = format!("it has {what} of the claim {claim}, and no PersistentVolume");
     let finding =
@@ -169,6 +169,18 @@ mod tests {
             check(&cluster, &mut report);
             assert_eq!(report.findings[0].cure.contains("--claim"), needs_new_claim, "{volume}");
         }
+    }
+
+    #[test]
+    fn only_the_fix_for_an_earlier_copy_overrides_the_check_for_a_newer_one() {
+        let generations = json!({"pvc-1": {"number": 7, "node": "b", "path": PATH}});
+        let inventory = json!({"entries": {PATH: "pvc-1"}, "generations": generations}).to_string();
+        let node = |name| json!({"metadata": {"name": name, "annotations": {INVENTORY: inventory}}});
+        let (mut cluster, mut report) = (cluster(&[]), Report::default());
+        cluster.nodes = all(json!([node("a"), node("b")]));
+        check(&cluster, &mut report);
+        let fixes = report.findings.iter().map(|it| (it.reason.as_str(), it.cure.contains("--node")));
+        assert_eq!(Vec::from_iter(fixes), [("OlderCopy", true), ("OrphanedVolume", false)]);
     }
 
     #[test]

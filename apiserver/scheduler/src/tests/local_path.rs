@@ -282,7 +282,7 @@ fn a_claim_waits_beside_an_orphan_of_its_name_until_it_may_start_empty() {
     });
     world.annotate("n1", INVENTORY, &inventory.to_string());
     for (claim, expected) in
-        [("data", "volume restore pvc-1 --node n1"), ("moved", "/pvc-uid"), ("new", "/pvc-uid")]
+        [("data", "`litek8s volume restore pvc-1`"), ("moved", "/pvc-uid"), ("new", "/pvc-uid")]
     {
         world.add_claim(claim, json!({}));
         world.schedule(&format!("of-{claim}"), using(claim));

@@ -103,7 +103,7 @@ impl<'a> Target<'a> {
         });
         match survivor.filter(|_| self.bound.is_none()) {
             Some(Volume { name, node, .. }) => bail!(
-                "{node} still has data of {claim}, which may be newer: `litek8s volume restore {name} --node {node}` \
+                "{node} still has data of {claim}, which may be newer: `litek8s volume restore {name}` \
                  uses it. For the backup instead, give --backup {:.8}",
                 self.backup.id
             ),

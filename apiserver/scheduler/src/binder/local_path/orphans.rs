@@ -30,7 +30,7 @@ pub(super) fn predecessors(
             // A `pathPattern` may give the claim that very directory.
             if !has_object && Location::new(node, inventory.resolve(entry)) != new {
                 return Err(format!(
-                    "{copy} has data of a claim of this name: `litek8s volume restore {volume} --node {node}` uses it; \
+                    "{copy} has data of a claim of this name: `litek8s volume restore {volume}` uses it; \
                      to start without it, `kubectl annotate pvc -n {} {} {START_EMPTY}=true`",
                     key.namespace, key.name
                 ));
