@@ -35,7 +35,7 @@ test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet,
 
 RELEASES := eb5fb55 8abd3112 23c0c364
 # Each part has a rule long-PART below.
-LONG_PARTS := test variants doc readme chart tutorial argo-cd sim sim-mesh nemesis $(RELEASES:%=upgrade-%) soak vm install hosts
+LONG_PARTS := test variants faults load doc readme chart tutorial argo-cd sim sim-mesh nemesis $(RELEASES:%=upgrade-%) soak vm install hosts
 LONG_RUN = python3 scripts/long_run.py "$$(scripts/target-dir.sh)/test-long" $(LONG_PARTS) --only $(PARTS)
 
 .PHONY: test-long
@@ -55,9 +55,13 @@ long-parts:
 .PHONY: $(LONG_PARTS:%=long-%)
 long-test long-sim long-sim-mesh: long-%: %
 long-vm long-install long-hosts: long-%: test-%
-long-variants:
+# These take an hour or more, so each is a part of its own.
+FILTER_faults := test(/^failures::seeded::/)
+FILTER_load := test(/^failover::long::neither_load/)
+FILTER_variants := not ($(FILTER_faults) | $(FILTER_load))
+long-variants long-faults long-load: long-%:
 	@scripts/tools.sh long
-	@scripts/test.sh --profile long
+	@scripts/test.sh --profile long -E '$(FILTER_$*)'
 long-doc:
 	@cargo test --quiet --locked --workspace --doc
 long-readme:
