@@ -72,6 +72,14 @@ mod long {
 
     async fn router_restarts(program: &str) -> Result<()> {
         let (cluster, router) = start_with(program, &format!("again{program}")).await?;
+        // These rules follow the VIP by up to two seconds, because they need the router's hardware address.
+        for node in [NODE_1, NODE_2] {
+            within(START_TIMEOUT, "the rules for clients that skip the router", || {
+                let map = cluster.run(&node, &["nft", "list map inet netwrangler-coexistence vips-ipv4"])?;
+                ensure!(map.contains(VIP), "{node}: {map}");
+                Ok(())
+            })?;
+        }
         let watches = [KernelWatch::start(&cluster, &NODE_1)?, KernelWatch::start(&cluster, &NODE_2)?];
         let client = Traffic::patient(&cluster.lab, &Member::Outside, &format!("http://{VIP}/"), None)?;
         drop(router);
