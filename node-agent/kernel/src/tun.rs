@@ -92,11 +92,21 @@ impl Tun {
     /// # Errors
     /// When the device no longer exists.
     pub async fn send_frame(&self, frame: &[u8]) -> io::Result<()> {
+        self.try_send_frame(frame).await.map(drop)
+    }
+
+    /// [`Self::send_frame`], which returns false if the kernel rejects the frame as invalid.
+    ///
+    /// # Errors
+    /// When the device no longer exists.
+    pub async fn try_send_frame(&self, frame: &[u8]) -> io::Result<bool> {
         let (header, packet) =
             frame.split_at_checked(Self::FRAME_HEADER_LEN).ok_or(io::ErrorKind::InvalidInput)?;
         let write = |device: &OwnedFd| {
             let used = self.header_len.read().unwrap_or_else(PoisonError::into_inner);
-            sent(nix::sys::uio::writev(device, &[IoSlice::new(&header[..*used]), IoSlice::new(packet)]))
+            let parts = [IoSlice::new(&header[..*used]), IoSlice::new(packet)];
+            let written = nix::sys::uio::writev(device, &parts);
+            sent(written).map(|()| written != Err(Errno::EINVAL))
         };
         self.device.async_io(Interest::WRITABLE, write).await
     }

@@ -108,6 +108,12 @@ fn two_gateways(cluster: &Cluster) -> Result<()> {
     cluster
         .pod("red-1")
         .await_output("head -c 500000 /dev/zero | timeout 60 nc 198.51.100.1 9 | wc -c", "500000\n")?;
+    // Retransmissions hide a loss. One rejected frame is how the mesh learns that the kernel lacks an offload.
+    for node in [NODE_1, NODE_2] {
+        let links = cluster.run(&node, &["ip", "-json", "-s", "-s", "link", "show", "litek8s-wg"])?;
+        let received = &serde_json::from_str::<serde_json::Value>(&links)?[0]["stats64"]["rx"];
+        ensure!(matches!(received["frame_errors"].as_u64(), Some(0 | 1)), "{node} has received {received}");
+    }
     await_condition(cluster, "red", "Enforced", "True FromFirstPacket the selected pods (2)")
 }
 

@@ -84,8 +84,17 @@ async fn write_queued(tun: Arc<Tun>, mut queued: mpsc::Receiver<Packet>) {
                 }
             }
             let (frame, count) = coalescer.next(first, following);
-            if let Err(error) = tun.send_frame(frame).await {
-                tracing::debug!(%error, "failed to write to the TUN device, dropping the packets");
+            match tun.try_send_frame(frame).await {
+                // Linux 6.18 enables the offload, but checks the offsets as if the frame had an Ethernet header.
+                Ok(false) if count > 1 && is_vxlan(first.as_ref()) => {
+                    tracing::info!("the kernel rejects coalesced VXLAN, so it gets single packets");
+                    coalescer = Coalescer::default();
+                    continue;
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "failed to write to the TUN device, dropping the packets");
+                }
             }
             rest = &rest[count..];
         }
