@@ -138,7 +138,7 @@ mod long {
         }
         // They wait equally long, so both may restore it. The conflict has to be over after this pause.
         within(START_TIMEOUT, "the first answer", || get(&site.client, VIP))?;
-        std::thread::sleep(RESTORE);
+        std::thread::sleep(Duration::from_secs(1));
         let (holder, other) = within(START_TIMEOUT, "one holder", || {
             let is_first = get(&site.client, VIP)? == format!("web-{first}");
             Ok(if is_first { (&first, &second) } else { (&second, &first) })
