@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Node, NodeSystemInfo, Service};
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,9 @@ pub const ANNOTATION_PRESERVE: &str = "litek8s.dev/preserve-client-address";
 pub const ANNOTATION_TUNNEL: &str = "litek8s.dev/client-address-tunnel";
 /// Condition of a Service with [`ANNOTATION_PRESERVE`], by the API server: whether all ready nodes have the tunnel.
 pub const CONDITION_PRESERVED: &str = "litek8s.dev/ClientAddressPreserved";
+
+/// The major and minor version from which every agent has the tunnel.
+const MIN_RELEASE: (u32, u32) = (0, 3);
 
 /// Whether the Service asks for its clients' addresses.
 pub fn is_requested(service: &Service) -> bool {
@@ -49,8 +52,18 @@ impl TunnelReport {
 
     /// The report of a Node; `None` if it has no readable one of its present boot.
     pub fn of(node: &Node) -> Option<Self> {
+        Self::parse(node).filter(|report| report.boot_id == boot_id(node))
+    }
+
+    /// The report by which other nodes forward. That of an earlier boot counts if the Node shows an agent that makes the
+    /// tunnel at each boot, because an outage of the API can delay the new report for any time.
+    pub fn effective(node: &Node) -> Option<Self> {
+        if agent_supports_tunnel(node) { Self::parse(node) } else { Self::of(node) }
+    }
+
+    fn parse(node: &Node) -> Option<Self> {
         let text = node.annotations().get(ANNOTATION_TUNNEL).filter(|text| text.len() <= Self::MAX_LEN)?;
-        serde_json::from_str::<Self>(text).ok().filter(|report| report.boot_id == boot_id(node))
+        serde_json::from_str(text).ok()
     }
 
     /// The value of the annotation.
@@ -60,6 +73,21 @@ impl TunnelReport {
     }
 }
 
+fn node_info(node: &Node) -> Option<&NodeSystemInfo> {
+    node.status.as_ref()?.node_info.as_ref()
+}
+
 fn boot_id(node: &Node) -> &str {
-    node.status.as_ref().and_then(|status| status.node_info.as_ref()).map_or("", |info| info.boot_id.as_str())
+    node_info(node).map_or("", |info| info.boot_id.as_str())
+}
+
+/// A standalone agent writes its release with the boot ID, as in `v1.37.0+0.3.0-litek8s`. Another kubelet's version says
+/// nothing about the agent.
+fn agent_supports_tunnel(node: &Node) -> bool {
+    let release = || {
+        let (_, release) = node_info(node)?.kubelet_version.strip_suffix("-litek8s")?.split_once('+')?;
+        let mut numbers = release.split('.').map(|number| number.parse().ok());
+        Some((numbers.next()??, numbers.next()??))
+    };
+    release().is_some_and(|release| release >= MIN_RELEASE)
 }

@@ -52,7 +52,7 @@ pub(crate) struct NodeInfo {
 pub(crate) enum TunnelState {
     /// With all of the machine's addresses.
     Ready(Vec<IpAddr>),
-    /// Its report is not one of its present boot.
+    /// Its report is not one of its present boot, and its agent may be of a release without the tunnel.
     Outdated,
 }
 
@@ -77,7 +77,7 @@ impl NodeInfo {
             addresses,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
             kubelet_port: kubelet_port(node),
-            tunnel: match TunnelReport::of(node) {
+            tunnel: match TunnelReport::effective(node) {
                 Some(report) => report.problem.is_none().then_some(TunnelState::Ready(report.addresses)),
                 None => node.annotations().contains_key(ANNOTATION_TUNNEL).then_some(TunnelState::Outdated),
             },

@@ -65,6 +65,7 @@ async fn a_pod_sees_its_clients_by_way_of_any_node() -> Result<()> {
     only_nodes_send_into_the_tunnel(&cluster)?;
     pods_on_the_hosts_network_and_nodes_as_clients(&cluster, &outside, &laptop)?;
     a_boot_needs_no_server(&cluster, &outside).await?;
+    a_report_of_an_earlier_boot_is_used(&cluster, &outside).await?;
 
     cluster.kubectl.ok(&["delete", "service", "echo", "host", "vip"])?;
     cluster.kubectl.ok(&["annotate", "service", "web", "local", "litek8s.dev/preserve-client-address-"])?;
@@ -258,6 +259,20 @@ async fn a_boot_needs_no_server(cluster: &Cluster, outside: &Netns) -> Result<()
     cluster.lab.reboot(&NODE_3).await?;
     let first = within(START_TIMEOUT, "the pod", || get(outside, &format!("{PUBLIC}/cgi-bin/client")))?;
     ensure!(first == ROUTER, "{first}");
+    cluster.lab.revive().await?;
+    await_condition(cluster, "web", "TunnelsReady")
+}
+
+/// A node that loses the API just after its boot leaves its Node so. The report is removed first, so that the entry node
+/// remembers none, as after a restart of its agent.
+async fn a_report_of_an_earlier_boot_is_used(cluster: &Cluster, outside: &Netns) -> Result<()> {
+    const KEY: &str = "litek8s.dev/client-address-tunnel";
+    let (node, masqueraded) = (NODE_3.to_string(), mesh_address(cluster, &CLOUD)?);
+    cluster.lab.kill(Role::Agent, &NODE_3)?;
+    cluster.kubectl.ok(&["annotate", "node", &node, &format!("{KEY}-")])?;
+    await_client(outside, PUBLIC, &masqueraded)?;
+    cluster.kubectl.ok(&["annotate", "node", &node, &format!("{KEY}={}", json!({"bootID": "earlier"}))])?;
+    await_client(outside, PUBLIC, ROUTER)?;
     cluster.lab.revive().await?;
     await_condition(cluster, "web", "TunnelsReady")
 }

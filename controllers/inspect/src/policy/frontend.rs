@@ -224,7 +224,8 @@ impl<'a> Frontend<'a> {
             );
         }
         if flow.dropped.is_none() && server.node().as_ref() != Some(&name) {
-            let tunnel = |node: &Node| TunnelReport::of(node).filter(|report| report.problem.is_none());
+            let tunnel =
+                |node: &Node| TunnelReport::effective(node).filter(|report| report.problem.is_none());
             let why = if !client_address::is_requested(self.service) {
                 Some(format!(
                     "to keep the client's, annotate the Service {ANNOTATION_PRESERVE}=true or set externalTrafficPolicy: Local"

@@ -1,7 +1,7 @@
 //! Which nodes have the tunnel. Pure.
 //!
-//! A report holds for one boot. A node that has booted without a server runs its pods already when its Node gets the new
-//! boot ID, and renews its report a moment later. No client may lose its address in between.
+//! If a Node does not show that its agent has the tunnel, its report holds for one boot. It may run its pods already when
+//! it gets the new boot ID, and renews its report a moment later. No client may lose its address in between.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

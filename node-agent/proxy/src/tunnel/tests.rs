@@ -66,6 +66,27 @@ fn a_report_outlasts_its_boot_for_a_while() {
 }
 
 #[test]
+fn a_report_outlasts_its_boot_without_a_limit_if_the_agent_has_the_tunnel() {
+    let (made, failed) = (r#"{"bootID":"before"}"#, r#"{"bootID":"before","problem":"no vxlan"}"#);
+    for (version, report, is_ready) in [
+        (litek8s_client::KUBELET_VERSION, made, true),
+        (litek8s_client::KUBELET_VERSION, failed, false),
+        ("v1.38.0+0.10.1-litek8s", made, true),
+        ("v1.40.0+1.0.0-rc.1-litek8s", made, true),
+        ("v1.37.0+0.2.0-litek8s", made, false),
+        ("v0.1.0-litek8s", made, false),
+        ("v1.34.1+k3s1", made, false),
+    ] {
+        let mut node = node("there", &[], report);
+        node.status.as_mut().unwrap().node_info.as_mut().unwrap().kubelet_version = version.to_owned();
+        let mut reports = Reports::default();
+        reports.update(topology().among([&node]).nodes(), Instant::now());
+        let found = (reports.addresses("there").is_some(), reports.next_expiry());
+        assert_eq!(found, (is_ready, None), "{version} {report}");
+    }
+}
+
+#[test]
 fn routes_leave_room_for_the_outer_headers() {
     let mtus = |networks: &[&str], path: Option<u32>| -> Vec<u32> {
         let nodes = [node("here", &["10.42.1.0/24", "fd42:1::/64"], ""), node("there", networks, "")];
