@@ -165,7 +165,11 @@ impl Faults {
             // A stopped server would only refuse to start.
             _ => return,
         };
-        disk.fail_at(disk.operations() + self.cluster.random.within(0..30));
+        let operation = disk.operations() + self.cluster.random.within(0..30);
+        // A later number would make a failed disk sound again.
+        if !disk.has_failed() {
+            disk.fail_at(operation);
+        }
         self.cluster.history.fault(format!("the disk of server {server} is about to fail"));
         self.later(End::Replug(server));
     }

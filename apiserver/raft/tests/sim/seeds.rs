@@ -109,6 +109,12 @@ fn a_stalled_leader_without_a_successor_sleeps_between_attempts() {
     }
 }
 
+/// In this seed a second failure is injected into a disk that has failed.
+#[test]
+fn a_failed_disk_stays_failed() {
+    verdict(1_799_059_929).unwrap();
+}
+
 #[test]
 fn a_seed_is_all_there_is_to_a_run() {
     if number(ALONE).is_some() {
