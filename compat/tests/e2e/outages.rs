@@ -19,6 +19,9 @@ const LOW_PATH_MTU: &str = "litek8s.dev/LowPathMTU";
 /// A link with the smallest MTU that has to work, which sends no ICMP error.
 const NARROW: &str = "table inet narrow { chain arriving { type filter hook prerouting priority -400;
     udp dport 51820 meta length > 1280 drop; }; }";
+/// The first node's NAT mapping for one destination, when its neighbour was first to send there from the same port.
+const PORT_TAKEN: &str = "table ip taken { chain leaving { type nat hook postrouting priority 99;
+    ip saddr 10.99.0.2 udp sport 51820 udp dport 51821 masquerade to :4000; }; }";
 
 /// A server with a public address, and two nodes in the first home with a VIP on their only interface.
 async fn home_with_vip(name: &str, further: &[Home], pods: &[Member]) -> Result<Mesh> {
@@ -143,6 +146,26 @@ async fn nodes_and_mesh_follow_new_addresses() -> Result<()> {
     reaches_at(&mesh, &first, &second, &other)?;
     reaches_at(&mesh, &second, &first, &one)?;
     answers(&mesh, &HOME)?;
+    mesh.all_ask()?;
+    mesh.cluster.passed()
+}
+
+#[tokio::test]
+async fn two_nodes_that_share_a_port_of_their_nat_both_get_a_direct_path() -> Result<()> {
+    let ([one, two], far) = (&NODES, Member::Node(3));
+    let homes = [2, 1].map(|nodes| Home { nodes, ..Home::default() }).into();
+    let pods = [one.clone(), far.clone()];
+    let mesh = Mesh::up("homeport", Layout { homes, ..Layout::homes() }, &pods).await?;
+    mesh.cluster.lab.router_off(&HOME).await?;
+    mesh.cluster.run(&HOME, &["nft", PORT_TAKEN])?;
+    mesh.cluster.lab.router_on(&HOME).await?;
+    // A node that takes its NAT for a symmetric one offers no mapped port.
+    within(GUARD, "the mapped port", || {
+        let offered = mesh.says(one, "endpoint")?.to_string();
+        ensure!(offered.contains("192.0.2.101:4000"), "{offered}");
+        Ok(())
+    })?;
+    mesh.goes(one, &far, "direct").and_then(|()| mesh.goes(two, &far, "direct"))?;
     mesh.all_ask()?;
     mesh.cluster.passed()
 }

@@ -35,6 +35,9 @@ const LEAST_HOPS: u8 = 2;
 /// firewall filters it.
 const OTHER: u16 = 1;
 const ELSEWHERE: u16 = 2;
+/// The first and the number of the local ports from which a node repeats a round's questions. They are below those of
+/// hole punching. The node's key selects one, so that nodes behind one NAT use different ones.
+const SECOND_PORTS: (u16, u16) = (19_000, 1000);
 /// The first port and the number of ports that random packets are sent to, and a step that visits each of these ports
 /// once.
 const PORTS: (u16, u32) = (1024, 64_512);
@@ -69,10 +72,24 @@ pub(super) struct Scout {
 struct Question {
     asked: SocketAddr,
     until: Instant,
-    /// The peer and the local port of the hole punching attempt that this question is for; `None` for a regular round.
-    attempt: Option<(String, u16)>,
-    /// Whether the answer comes from a port that was not asked.
-    elsewhere: bool,
+    purpose: Purpose,
+}
+
+enum Purpose {
+    /// How the NAT maps WireGuard's port.
+    Mapping,
+    /// How it maps the node's second port.
+    SecondMapping,
+    /// Whether an answer arrives from a port that was not asked.
+    Filtering,
+    /// An attempt at hole punching with this peer, from this local port.
+    Attempt(String, u16),
+}
+
+impl Question {
+    fn is_for_attempt(&self) -> bool {
+        matches!(self.purpose, Purpose::Attempt(..))
+    }
 }
 
 /// What other nodes report about packets from WireGuard's port.
@@ -83,6 +100,10 @@ struct Round {
     next: Option<Instant>,
     /// How this node is seen, by the address that was asked.
     seen: BTreeMap<SocketAddr, SocketAddr>,
+    /// The same for the second port, which asks only once those answers differ.
+    second_seen: BTreeMap<SocketAddr, SocketAddr>,
+    /// The nodes and addresses of this round that the second port has not asked.
+    second_pending: Vec<(PeerKey, SocketAddr)>,
     /// Whether an answer arrived from a port that was not asked, which means that nothing filters incoming packets.
     open: bool,
     /// Whether the questions were sent by IPv6.
@@ -98,9 +119,25 @@ impl Round {
             (_, NatClass::Easy | NatClass::Hard) if self.ipv6 => last,
             // With a single answer a hard NAT cannot be told from an easy one.
             (NatClass::Easy, NatClass::Hard) if self.seen.len() == 1 => NatClass::Hard,
+            (NatClass::Hard, last) => self.class_by_second_port(last),
             (found, _) => found,
         }
     }
+
+    /// The kind of NAT if WireGuard's port has several mappings. An easy NAT also has several when another node behind
+    /// it has taken that port for some destinations. Hole punching uses other ports, so the second port decides.
+    fn class_by_second_port(&self, last: NatClass) -> NatClass {
+        if differ(self.second_seen.values()) {
+            return NatClass::Hard;
+        }
+        // Only destinations that tell the mappings of WireGuard's port apart show that the second port has just one.
+        let is_shown = differ(self.second_seen.keys().filter_map(|asked| self.seen.get(asked)));
+        if is_shown || last == NatClass::Easy { NatClass::Easy } else { NatClass::Hard }
+    }
+}
+
+fn differ<'a>(mut seen: impl Iterator<Item = &'a SocketAddr>) -> bool {
+    seen.next().is_some_and(|first| seen.any(|other| other != first))
 }
 
 impl Scout {
@@ -163,21 +200,29 @@ impl Scout {
             Message::Seen(number, at) => {
                 let question = self.questions.remove(&number)?;
                 self.hops = self.hops.max(datagram.hops.unwrap_or_default());
-                if question.attempt.is_none() {
-                    self.round.ends.get_or_insert(Instant::now() + LATE_TIMEOUT);
-                }
-                match question.attempt {
-                    Some((peer, port)) => Some(Found::Mapped(peer, port, at)),
-                    None if question.elsewhere => {
-                        self.round.open = true;
-                        None
-                    }
-                    None => {
+                match question.purpose {
+                    Purpose::Attempt(peer, port) => return Some(Found::Mapped(peer, port, at)),
+                    Purpose::Filtering => self.round.open = true,
+                    Purpose::Mapping => {
                         self.round.seen.insert(question.asked, at);
-                        None
+                        if differ(self.round.seen.values()) {
+                            self.ask_from_second_port();
+                        }
+                    }
+                    Purpose::SecondMapping => {
+                        self.round.second_seen.insert(question.asked, at);
                     }
                 }
+                self.round.ends.get_or_insert(Instant::now() + LATE_TIMEOUT);
+                None
             }
+        }
+    }
+
+    fn ask_from_second_port(&mut self) {
+        let port = SECOND_PORTS.0 + u16::from_be_bytes([self.own[0], self.own[1]]) % SECOND_PORTS.1;
+        for (key, at) in std::mem::take(&mut self.round.second_pending) {
+            self.ask(key, port, at, Purpose::SecondMapping);
         }
     }
 
@@ -188,27 +233,21 @@ impl Scout {
         }
     }
 
-    fn ask(
-        &mut self,
-        key: PeerKey,
-        port: u16,
-        to: SocketAddr,
-        elsewhere: bool,
-        attempt: Option<(String, u16)>,
-    ) {
+    fn ask(&mut self, key: PeerKey, port: u16, to: SocketAddr, purpose: Purpose) {
         let Some((.., seal)) = self.members.get(&sender(key)) else { return };
         self.number += 1;
-        let question = if elsewhere { Message::AskFromElsewhere } else { Message::Ask };
+        let question =
+            if matches!(purpose, Purpose::Filtering) { Message::AskFromElsewhere } else { Message::Ask };
         let bytes = seal.write(self.own, question(self.number));
         self.send(port, to, None, &bytes);
         let until = Instant::now() + LATEST;
-        self.questions.insert(self.number, Question { asked: to, until, attempt, elsewhere });
+        self.questions.insert(self.number, Question { asked: to, until, purpose });
     }
 
     /// Asks other nodes how they see packets from `port`, for an attempt at hole punching with a peer.
     pub(super) fn discover(&mut self, peer: &str, port: u16, others: &[(PeerKey, SocketAddr)]) {
         for (key, at) in asked(others, self.first) {
-            self.ask(*key, port, *at, false, Some((peer.to_owned(), port)));
+            self.ask(*key, port, *at, Purpose::Attempt(peer.to_owned(), port));
         }
     }
 
@@ -239,7 +278,7 @@ impl Scout {
     /// Discards the current round and begins another one, because this node's address or its router's has changed.
     pub(super) fn restart(&mut self) {
         (self.round, self.steady) = (Round { next: Some(Instant::now()), ..Round::default() }, 0);
-        self.questions.retain(|_, question| question.attempt.is_some());
+        self.questions.retain(|_, question| question.is_for_attempt());
     }
 
     /// When to call [`look`](Self::look) next.
@@ -280,12 +319,13 @@ impl Scout {
         } else if due {
             self.round =
                 Round { ends: Some(now + (2 * rtt).clamp(PATIENCE, LATEST)), ipv6, ..Round::default() };
-            self.questions.retain(|_, question| question.attempt.is_some());
+            self.questions.retain(|_, question| question.is_for_attempt());
             for (key, at) in asked(others, self.first) {
-                self.ask(*key, self.port, *at, false, None);
-                let other = SocketAddr::new(at.ip(), at.port() ^ OTHER);
-                self.ask(*key, self.port, other, false, None);
-                self.ask(*key, self.port, *at, true, None);
+                for to in [*at, SocketAddr::new(at.ip(), at.port() ^ OTHER)] {
+                    self.ask(*key, self.port, to, Purpose::Mapping);
+                    self.round.second_pending.push((*key, to));
+                }
+                self.ask(*key, self.port, *at, Purpose::Filtering);
             }
         }
         None
@@ -334,6 +374,29 @@ mod tests {
         let round = Round { seen, ipv6: true, ..Round::default() };
         assert_eq!(round.class(&own, 51820, NatClass::Unknown), NatClass::Firewalled);
         assert_eq!(round.class(&own, 51820, NatClass::Hard), NatClass::Hard);
+    }
+
+    #[test]
+    fn a_port_that_a_neighbour_has_taken_makes_no_nat_hard() {
+        use NatClass::{Easy, Hard, Unknown};
+        // The mapped port for each of three destinations; 0 is a lost answer.
+        let answers = |ports: [u16; 3]| {
+            let answer = |(asked, port)| (([192, 0, 2, 9], asked).into(), ([198, 51, 100, 1], port).into());
+            (1..).zip(ports).filter(|(_, port)| *port != 0).map(answer).collect()
+        };
+        for (second, last, expected) in [
+            ([19_001, 19_001, 19_001], Hard, Easy),
+            ([19_001, 0, 19_001], Unknown, Easy),
+            // A hard NAT may keep the port for its first destination.
+            ([19_001, 19_001, 5000], Easy, Hard),
+            ([19_001, 19_001, 0], Hard, Hard),
+            ([0, 0, 0], Unknown, Hard),
+            ([0, 0, 0], Easy, Easy),
+        ] {
+            let seen = answers([51820, 51820, 4000]);
+            let round = Round { seen, second_seen: answers(second), ..Round::default() };
+            assert_eq!(round.class(&BTreeSet::new(), 51820, last), expected, "{second:?} after {last:?}");
+        }
     }
 
     #[test]
