@@ -34,6 +34,8 @@ use random::Random;
 
 /// How long faults are injected, in virtual time.
 const FAULTS: Duration = Duration::from_secs(12);
+/// The virtual time after which a run that still waits fails with its history.
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// One client per entry, with the percentage of its operations that are reads.
 const CLIENTS: [u64; 6] = [0, 20, 20, 40, 100, 100];
 
@@ -42,7 +44,11 @@ fn simulate(seed: u64) -> Result<History, (String, History)> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let history = runtime.block_on(async { History::new() });
-    let run = std::panic::AssertUnwindSafe(|| runtime.block_on(run(seed, history.clone())));
+    let limited = async {
+        let ended = tokio::time::timeout(TIMEOUT, run(seed, history.clone())).await;
+        assert!(ended.is_ok(), "no end after {TIMEOUT:?} of virtual time");
+    };
+    let run = std::panic::AssertUnwindSafe(|| runtime.block_on(limited));
     let ended = std::panic::catch_unwind(run);
     let mut violations = invariant::violations(&history.facts());
     if let Err(panic) = ended {

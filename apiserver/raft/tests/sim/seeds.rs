@@ -115,6 +115,12 @@ fn a_failed_disk_stays_failed() {
     verdict(1_799_059_929).unwrap();
 }
 
+/// In this seed a server has to write at its start, on a disk without a free byte.
+#[test]
+fn a_start_on_a_full_disk_continues_when_there_is_space() {
+    verdict(1_799_086_360).unwrap();
+}
+
 #[test]
 fn a_seed_is_all_there_is_to_a_run() {
     if number(ALONE).is_some() {

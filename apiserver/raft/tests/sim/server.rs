@@ -14,6 +14,9 @@ use crate::history::History;
 use crate::network::{Network, Way, address};
 use crate::random::Random;
 
+/// How long a start may wait before the server's disk is freed.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The size of a disk in bytes: far more than a run writes.
 const DISK: u64 = 4 << 20;
 
@@ -93,7 +96,16 @@ impl Server {
         let (sender, down) = watch::channel(false);
         let pause = Pause::default();
         let way = Way { network: network.clone(), from: self.number, down: down.clone() };
-        let replica = Replica::open(self.config(way, random.fork(), start, &pause)).await?;
+        let mut open = Box::pin(Replica::open(self.config(way, random.fork(), start, &pause)));
+        // A start can wait for space on the disk, and no fault ends while the caller waits for the start.
+        let replica = match tokio::time::timeout(START_TIMEOUT, &mut open).await {
+            Ok(opened) => opened,
+            Err(_) => {
+                history.fault(format!("server {} waits to start, and its disk is freed", self.number));
+                self.disk.free();
+                open.await
+            }
+        }?;
         let (server, witness) = (self.number, self.witness);
         let running = Running { server, start: history.begin(), replica, witness, pause, down };
         network.attach(self.number, running.clone());
