@@ -22,6 +22,7 @@ mod remote;
 mod spdy;
 mod tunnel;
 mod websocket;
+mod wireguard;
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ use litek8s_machinery::status::Status;
 use crate::api::Api;
 use crate::audit::UntilEnd;
 use crate::authorization::Attributes;
+use crate::egress::upgrade;
 use crate::metrics::{Counted, RequestLabels};
 use crate::request::{RequestBody, RequestContext, RequestInfo};
 use crate::response::{self, Body, Failure, Response, failure};
@@ -74,6 +76,9 @@ async fn answered(
     mut request: http::Request<RequestBody>,
 ) -> Result<Response, Failure> {
     if let Some(node) = streams::node_of(&ctx.info.path) {
+        if upgrade::asks_for(request.headers(), streams::wireguard::PROTOCOL) {
+            return wireguard::connect(api, node, request).await;
+        }
         return nodes::connect(api, node, request);
     }
     if relay::handles(&ctx.info.path) {

@@ -675,10 +675,10 @@ spec:
     - expression: >-
         request.resource.resource != "nodes"
         || (object.spec == oldObject.spec
-        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")
+        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|paths|external-sessions)$")
         || (name in variables.annotationsBefore && variables.annotationsBefore[name] == variables.annotations[name]))
         && variables.annotationsBefore.all(name, name in variables.annotations
-        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")))
+        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|paths|external-sessions)$")))
       message: of a Node an agent may only change the status and how others reach it
     - expression: >-
         request.resource.resource != "nodes" ||
@@ -770,6 +770,9 @@ spec:
         && ["routes", "standby", "external-peers"].all(name,
         object.metadata.?annotations[?"litek8s.dev/wireguard-" + name] == oldObject.metadata.?annotations[?"litek8s.dev/wireguard-" + name])
       message: a node may not make itself a relay, nor choose its routes or MeshPeers
+    - expression: >-
+        object.metadata.?labels[?"litek8s.dev/trusted-lan"] == oldObject.metadata.?labels[?"litek8s.dev/trusted-lan"]
+      message: a node may not declare its own LAN trusted
 ---
 # Source: litek8s/templates/agent-policy.yaml
 apiVersion: admissionregistration.k8s.io/v1

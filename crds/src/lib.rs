@@ -62,8 +62,9 @@ pub use gateway_on_node::GatewayOnNode;
 pub use host_ports::{Port, PortProtocol, PortReport, PortReports, PortState};
 pub use mesh::{
     Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, ExternalPeer, ExternalPeers,
-    ExternalSessions, MAX_TEXT, NatClass, PathState, PeerReport, PeerReports, Punch, PunchStep, Punches,
-    Route, Routes, Unreadable, relays,
+    ExternalSessions, MAX_TEXT, MappedPort, NatClass, PathDetail, PathKind, PathReport, PathState,
+    PeerReport, PeerReports, Punch, PunchStep, Punches, Route, Routes, Unreadable, Unrouted, relays,
+    trusts_lan,
 };
 pub use mesh_peer::{MeshPeer, MeshPeerSpec, MeshPeerStatus};
 pub use observed_network::{LinkStatus, ObservedNetwork, PoolProbe};

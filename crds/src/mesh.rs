@@ -7,6 +7,7 @@
 mod candidate;
 mod external;
 mod nat_class;
+mod paths;
 mod peer_report;
 mod punch;
 mod route;
@@ -18,6 +19,7 @@ use serde::de::DeserializeOwned;
 pub use candidate::{Candidate, CandidateKind, Candidates, Endpoint};
 pub use external::{ExternalPeer, ExternalPeers, ExternalSessions};
 pub use nat_class::NatClass;
+pub use paths::{MappedPort, PathDetail, PathKind, PathReport, Unrouted, trusts_lan};
 pub use peer_report::{DEFAULT_PEER, PathState, PeerReport, PeerReports};
 pub use punch::{Punch, PunchStep, Punches};
 pub use route::{Route, Routes, relays};

@@ -167,6 +167,9 @@ pub const CONDITION_VIPS_READY: &str = "netwrangler.dev/VipsReady";
 /// Label of a Node: `true` lets it relay packets for other nodes, `false` prevents that on a node with an API server. A
 /// node must not set its own.
 pub const LABEL_RELAY: &str = "litek8s.dev/relay";
+/// Label of a Node: with `true`, its pods exchange unencrypted packets with those of the nodes on its LAN that have the
+/// label too. A node must not set its own.
+pub const LABEL_TRUSTED_LAN: &str = "litek8s.dev/trusted-lan";
 /// Label of a Node with an API server. Such a node relays unless [`LABEL_RELAY`] is `false`.
 pub const LABEL_CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -176,6 +179,8 @@ pub const ANNOTATION_WIREGUARD_PUBLIC_KEY: &str = "litek8s.dev/wireguard-public-
 pub const ANNOTATION_WIREGUARD_ENDPOINT: &str = "litek8s.dev/wireguard-endpoint";
 /// Annotation of a Node, by its agent: the state of its direct path to each peer ([`PeerReports`](crate::PeerReports)).
 pub const ANNOTATION_WIREGUARD_PEERS: &str = "litek8s.dev/wireguard-peers";
+/// Annotation of a Node, by its agent: the kind and quality of its paths ([`PathReport`](crate::PathReport)).
+pub const ANNOTATION_WIREGUARD_PATHS: &str = "litek8s.dev/wireguard-paths";
 /// Annotation of a Node, by its agent: the state of its current attempts at hole punching
 /// ([`Punches`](crate::Punches)).
 pub const ANNOTATION_WIREGUARD_PUNCH: &str = "litek8s.dev/wireguard-punch";

@@ -5,6 +5,8 @@
 
 pub mod credit;
 pub mod frame;
+#[cfg(target_os = "linux")]
+pub mod wireguard;
 
 /// The protocol to which the connection is upgraded.
 pub const PROTOCOL: &str = "litek8s-streams.v1";

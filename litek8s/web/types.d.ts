@@ -56,6 +56,8 @@ interface Cluster {
   nodes: ClusterNode[];
   /** The pairs of nodes in the mesh that are not known to be direct. */
   links: Link[];
+  /** The direct pairs whose kind of path is known. */
+  paths: DirectPath[];
   vips: Vip[];
   vipEvents: ClusterEvent[];
   notices: Notice[];
@@ -84,6 +86,16 @@ interface Link {
   b: string;
   state: "direct" | "relayed" | "broken" | "unknown";
   via: string[];
+  why: string;
+  /** The kind of a direct path, in words. */
+  label?: string;
+}
+
+interface DirectPath {
+  a: string;
+  b: string;
+  kind: "routed" | "lan" | "udp" | "hairpin" | "tls";
+  label: string;
   why: string;
 }
 

@@ -2,12 +2,12 @@
 //! conditions that the Node object carries about them.
 //!
 //! ```text
-//! Nodes ─► members ─┐                        ┌─► device: peers, allowed IPs
-//! answers to probes ┼─► Navigator (plan) ────┼─► addresses, routes, filter
-//! the device ───────┘                        └─► annotations ─► writer
+//! Nodes ─► members ─┐                               ┌─► ground: device, routes, filters
+//! answers to probes ┼─► State, with the Navigator ──┼─► probes, scout, TLS connection
+//! the device ───────┘                               └─► annotations ─► writer
 //! ```
 //!
-//! A single task holds all state. When the agent exits, everything stays in place: pods keep communicating, and the
+//! The state is pure, and a single task, the owner, feeds it. When the agent exits, everything stays in place: pods keep communicating, and the
 //! kernel keeps answering the probes of other nodes.
 
 mod component;
@@ -19,11 +19,15 @@ mod members;
 mod metrics;
 mod owner;
 mod probes;
+mod reading;
 mod reflexive;
 mod resolver;
 mod say;
 mod scout;
 mod sight;
+mod state;
+mod tls;
+mod trusted_lan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -75,6 +79,9 @@ pub(crate) struct Means {
     pub(crate) state_dir: PathBuf,
     /// Gets what the probes show about each peer.
     pub(crate) results: watch::Sender<MeshProbes>,
+    /// Gets the servers that only TLS would reach, and has the connection to one of them.
+    pub(crate) tls_wanted: watch::Sender<tls::Wanted>,
+    pub(crate) tls_link: watch::Receiver<tls::Link>,
 }
 
 /// Keeps the node in the mesh until `shutdown`. Failures are reported in the Node object, and the start is repeated. A
@@ -94,8 +101,8 @@ async fn run(
     loop {
         let began = begin(&means).await;
         let error = match began {
-            Ok((ground, scout)) => {
-                let owner = owner::Owner::new(&means, ground, scout, nodes, &says, &metrics);
+            Ok(opened) => {
+                let owner = owner::Owner::new(&means, opened, nodes, &says, &metrics);
                 owner.run(&mut heard, &shutdown).await;
                 return;
             }
@@ -127,7 +134,8 @@ async fn begin(means: &Means) -> anyhow::Result<(ground::Ground, scout::Scout)> 
     overlay.allow_forwarding().await?;
     tracing::info!(key = %key.public(), carrier = %plane.carrier(), "in the mesh");
     let scout = scout::Scout::open(&key, means.port)?;
-    Ok((ground::Ground::open(plane, overlay, key, means.port).await?, scout))
+    let lan = means.connects_pods.then(trusted_lan::TrustedLan::open).transpose()?;
+    Ok((ground::Ground::open(plane, overlay, lan, key, means.port).await?, scout))
 }
 
 fn settings(state_dir: &Path) -> anyhow::Result<Settings> {
@@ -151,7 +159,8 @@ fn program() -> anyhow::Result<PathBuf> {
 async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     let tunnel = async { anyhow::Ok(litek8s_tunnel::end(&settings(state_dir)?).await?) };
     let overlay = async { anyhow::Ok(Overlay::open(&Netns::current()?)?.remove().await?) };
-    report_all([tunnel.await, overlay.await])
+    let lan = async { anyhow::Ok(trusted_lan::TrustedLan::open()?.remove().await?) };
+    report_all([tunnel.await, overlay.await, lan.await])
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ const VIP_GROUP: &str = "netwrangler.dev";
 const STORAGE: &str = "storage.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
 /// Labels that decide which traffic or workloads a node carries; only administrators may set them.
-const PROTECTED_LABELS: [&str; 1] = ["litek8s.dev/relay"];
+const PROTECTED_LABELS: [&str; 2] = ["litek8s.dev/relay", "litek8s.dev/trusted-lan"];
 /// The domains of labels with a meaning in Kubernetes, subdomains included. Nodes may not set these labels, with the
 /// exceptions below.
 const KUBERNETES: [&str; 2] = ["kubernetes.io", "k8s.io"];

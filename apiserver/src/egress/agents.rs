@@ -38,9 +38,20 @@ pub struct Streams {
     pub(crate) nodes: Nodes,
     pub(crate) relay: Relay,
     pub(crate) tasks: TaskTracker,
+    /// By node: ends the connection that carries its WireGuard datagrams.
+    wireguard: Mutex<BTreeMap<String, CancellationToken>>,
 }
 
 impl Streams {
+    /// Ends the previous WireGuard connection of a node, so that each node has at most one. `ended` ends the new one.
+    pub(crate) fn replace_wireguard_connection(&self, node: &str, ended: CancellationToken) {
+        let mut all = self.wireguard.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, ended| !ended.is_cancelled());
+        if let Some(previous) = all.insert(node.to_owned(), ended) {
+            previous.cancel();
+        }
+    }
+
     /// Enables relaying: nodes that are connected to other servers are reached through these from now on.
     pub(crate) fn ask_others(&self, connector: TlsConnector) {
         self.relay.open(connector);

@@ -71,10 +71,10 @@ spec:
     - expression: >-
         request.resource.resource != "nodes"
         || (object.spec == oldObject.spec
-        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")
+        && variables.annotations.all(name, name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|paths|external-sessions)$")
         || (name in variables.annotationsBefore && variables.annotationsBefore[name] == variables.annotations[name]))
         && variables.annotationsBefore.all(name, name in variables.annotations
-        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|external-sessions)$")))
+        || name.matches("^litek8s[.]dev/wireguard-(public-key|endpoint|peers|punch|paths|external-sessions)$")))
       message: of a Node an agent may only change the status and how others reach it
     - expression: >-
         request.resource.resource != "nodes" ||

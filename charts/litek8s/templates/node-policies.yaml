@@ -80,6 +80,9 @@ spec:
         && ["routes", "standby", "external-peers"].all(name,
         object.metadata.?annotations[?"litek8s.dev/wireguard-" + name] == oldObject.metadata.?annotations[?"litek8s.dev/wireguard-" + name])
       message: a node may not make itself a relay, nor choose its routes or MeshPeers
+    - expression: >-
+        object.metadata.?labels[?"litek8s.dev/trusted-lan"] == oldObject.metadata.?labels[?"litek8s.dev/trusted-lan"]
+      message: a node may not declare its own LAN trusted
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -21,6 +21,8 @@ mod world;
 
 #[path = "simulation/bad_lines.rs"]
 mod bad_lines;
+#[path = "simulation/best_paths.rs"]
+mod best_paths;
 #[path = "simulation/cases.rs"]
 mod cases;
 #[path = "simulation/isolation.rs"]
@@ -43,7 +45,7 @@ fn every_seed_keeps_the_invariants() {
     };
     let mut broken = Vec::new();
     for seed in seeds {
-        let found = scenario::run(seed);
+        let found = [scenario::run(seed), best_paths::run(seed)].concat();
         if !found.is_empty() {
             broken.push(format!("seed {seed}:\n  {}", found.join("\n  ")));
         }

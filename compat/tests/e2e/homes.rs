@@ -54,7 +54,7 @@ impl Mesh {
     }
 
     /// The pods of two nodes ask each other by the Services that have their names, and see each other's pod IPs.
-    fn ask_by_services(&self, one: &Member, other: &Member) -> Result<()> {
+    pub(crate) fn ask_by_services(&self, one: &Member, other: &Member) -> Result<()> {
         for (from, to) in [(one, other), (other, one)] {
             let service = ["get", "service", &to.to_string(), "-o", "jsonpath={.spec.clusterIP}"];
             let url = format!("http://{}/client", self.cluster.kubectl.ok(&service)?);

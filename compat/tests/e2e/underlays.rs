@@ -157,6 +157,8 @@ async fn a_node_without_udp_says_what_to_do() -> Result<()> {
     let home = Home { nodes: 1, ..Home::default() };
     let homes = vec![Home { drops: Some(Part::Udp), ..home.clone() }, Home { nat: Nat::FullCone, ..home }];
     let mesh = Mesh::up("meshnoudp", Layout { homes, ..Layout::homes() }, &nodes).await?;
+    // Otherwise the server would relay over TLS.
+    mesh.cluster.kubectl.ok(&["label", "node", "server", "litek8s.dev/relay=false"])?;
     mesh.is(blocked, BEHIND_NAT, "True", "UDPBlocked")?;
     mesh.is(cone, BEHIND_NAT, "False", "Open")?;
     mesh.goes(blocked, cone, "unreachable")?;

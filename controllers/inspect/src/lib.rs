@@ -14,6 +14,7 @@ mod members;
 mod network;
 mod node_state;
 pub mod objects;
+mod path_kinds;
 mod paths;
 mod policy;
 mod released;
@@ -39,6 +40,7 @@ pub use litek8s_daemon::output::{Format, printable};
 pub use members::Members;
 pub use network::Network;
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
+pub use path_kinds::{DirectPath, direct_paths};
 pub use policy::{ExplainPolicy, explain_policy};
 #[doc(hidden)]
 pub use released::{diagnose_mesh, diagnose_vips};

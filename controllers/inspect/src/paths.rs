@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_controllers_core::internal::mesh_facts;
 use litek8s_controllers_core::mesh::NodeFact;
-use litek8s_crds::{NatClass, PathState, Route, names};
+use litek8s_crds::{NatClass, PathReport, PathState, Route, names};
 
 use super::node_state::{NodeState, NodeStates};
 use super::objects::{nat, node_condition};
@@ -22,6 +22,7 @@ pub(super) struct Mesh<'a>(BTreeMap<String, Member<'a>>);
 pub(super) struct Member<'a> {
     pub(super) fact: NodeFact,
     pub(super) state: NodeState,
+    pub(super) paths: Option<PathReport>,
     node: &'a Node,
 }
 
@@ -112,9 +113,10 @@ impl<'a> Mesh<'a> {
         let by_name: BTreeMap<String, &'a Node> =
             nodes.iter().map(|node| (node.name_any(), &**node)).collect();
         let member = |fact: NodeFact| {
+            let node = *by_name.get(&fact.name)?;
             Some((
                 fact.name.clone(),
-                Member { node: *by_name.get(&fact.name)?, state: states.of(&fact.name), fact },
+                Member { node, paths: PathReport::of(node), state: states.of(&fact.name), fact },
             ))
         };
         Self(mesh_facts(nodes).into_iter().filter_map(member).collect())

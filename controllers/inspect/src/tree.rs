@@ -1,4 +1,4 @@
-//! `litek8s tree`: the nodes with their mesh routes that are relayed or broken, the servers, the network, and the
+//! `litek8s tree`: the nodes with their paths in the mesh, the servers, the network, and the
 //! workloads with their pods. Pure.
 
 mod workloads;
@@ -8,6 +8,7 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::Object;
+use litek8s_controllers_core::internal::few;
 use litek8s_crds::NatClass;
 use litek8s_daemon::output::printable;
 use serde::Serialize;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use super::network::{Item, Network};
 use super::node_state::NodeState;
 use super::objects::key;
+use super::path_kinds::{Kind, kind};
 use super::paths::{Member, Mesh};
 use super::request::Failure;
 use super::snapshot::{Listed, Snapshot};
@@ -71,7 +73,18 @@ struct Branch {
     low_path_mtu: Option<String>,
     /// The routes to other nodes that are not direct.
     ways: Vec<Way>,
+    /// The direct paths whose kind is known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    paths: Vec<DirectWay>,
     pods: Vec<Leaf>,
+}
+
+/// The direct path to another node.
+#[derive(Debug, Serialize)]
+struct DirectWay {
+    to: String,
+    #[serde(flatten)]
+    kind: Kind,
 }
 
 /// The mesh route to another node.
@@ -127,6 +140,10 @@ fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, Snapshot { states, pods, .. 
         let route = path.relay.map_or_else(|| "unreachable".to_owned(), |relay| format!("via {relay}"));
         Some(Way { to: other.name().to_owned(), route, broken: path.broken, why: path.why() })
     };
+    let direct = |other: &Member<'a>| {
+        let kind = kind(member, other).filter(|_| mesh.path(member, other).is_none())?;
+        Some(DirectWay { to: other.name().to_owned(), kind })
+    };
     let is_here =
         |pod: &&Pod| pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(member.name());
     let excluded = member.excluded().map(|(reason, message)| format!("not in the mesh, {reason}: {message}"));
@@ -144,6 +161,7 @@ fn branch<'a>(mesh: &Mesh<'a>, member: &Member<'a>, Snapshot { states, pods, .. 
         } else {
             mesh.members().filter_map(way).collect()
         },
+        paths: mesh.members().filter_map(direct).collect(),
         excluded,
         low_path_mtu: member.low_path_mtu().map(str::to_owned),
         pods: pods.iter().filter(is_here).map(leaf).collect(),
@@ -199,6 +217,12 @@ impl Line {
         }
         parts.extend((omitted > 0).then(|| format!("and {omitted} more (see -o json)")));
         let ways = ways.iter().map(|way| format!("to {} {}: {}", way.to, way.route, way.why));
+        let mut by_kind = BTreeMap::<_, Vec<String>>::new();
+        for DirectWay { to, kind } in &node.paths {
+            by_kind.entry((kind.kind, kind.label, &kind.why)).or_default().push(to.clone());
+        }
+        let direct =
+            by_kind.iter().map(|((_, label, why), peers)| format!("to {}, {label}: {why}", few(peers)));
         let below = node
             .evidence
             .iter()
@@ -206,7 +230,8 @@ impl Line {
             .chain(&node.firewall)
             .chain(&node.low_path_mtu)
             .cloned()
-            .chain(ways);
+            .chain(ways)
+            .chain(direct);
         Self(parts.join(", "), below.map(Self::leaf).collect())
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use litek8s_crds::{Route, Routes};
 
 use super::conflict::{Conflict, conflicts};
-use super::facts::NodeFact;
+use super::facts::{NodeFact, PathReports};
 use super::links::Links;
 use super::relay::{last_resort, last_two_hops, one_hop, standby, two_hops};
 
@@ -43,15 +43,20 @@ enum Way {
     Unreachable,
 }
 
+/// Like [`decide_by_cost`], for nodes that report no costs: all relays count as equally good.
+pub fn decide(nodes: &[NodeFact]) -> Decision {
+    decide_by_cost(nodes, &PathReports::new())
+}
+
 /// Returns each node's route to every other node.
 ///
 /// A pair is direct if both ends report that their direct path works. Otherwise it is relayed, provided that there is a
 /// relay which both ends reach; this includes new pairs, whose direct path is not proven yet. There is no hysteresis
 /// here: agents report a state only once it has settled.
-pub fn decide(nodes: &[NodeFact]) -> Decision {
+pub fn decide_by_cost(nodes: &[NodeFact], paths: &PathReports) -> Decision {
     let conflicts = conflicts(nodes);
     let inside = |place: usize| nodes[place].key.is_some() && !conflicts.contains_key(&place);
-    let links = Links::new(nodes, inside);
+    let links = Links::new(nodes, paths, inside);
     let members: Vec<usize> = (0..nodes.len()).filter(|place| inside(*place)).collect();
     let peers = members.len().saturating_sub(1);
     let listed = peers <= Routes::LISTED_IN_FULL;

@@ -1,7 +1,12 @@
 //! What the mesh controller knows about a node.
 
+use std::collections::BTreeMap;
+
 use ipnet::IpNet;
-use litek8s_crds::{PeerReports, Routes};
+use litek8s_crds::{PathReport, PeerReports, Routes};
+
+/// The kind and quality of the nodes' paths, by the name of the node that reports them.
+pub type PathReports = BTreeMap<String, PathReport>;
 
 /// One node, read from its Node object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_crds::{names, relays};
+use litek8s_crds::{PathReport, names, relays};
 
-use super::facts::NodeFact;
+use super::facts::{NodeFact, PathReports};
 
 /// The facts, sorted by name, without Nodes that are being deleted. An annotation that cannot be parsed counts as
 /// absent.
@@ -16,6 +16,11 @@ pub fn facts(nodes: &[Arc<Node>]) -> Vec<NodeFact> {
     let mut facts: Vec<NodeFact> = standing.map(|node| fact(node)).collect();
     facts.sort_by(|a, b| a.name.cmp(&b.name));
     facts
+}
+
+/// The path reports of the Nodes that have one.
+pub(super) fn paths(nodes: &[Arc<Node>]) -> PathReports {
+    nodes.iter().filter_map(|node| Some((node.name_any(), PathReport::of(node)?))).collect()
 }
 
 fn fact(node: &Node) -> NodeFact {

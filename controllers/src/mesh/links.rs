@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use litek8s_crds::{PathState, Route};
 
-use super::facts::NodeFact;
+use super::facts::{NodeFact, PathReports};
 
 /// What is known about each pair of nodes.
 pub(super) struct Links {
@@ -20,11 +20,13 @@ pub(super) struct Links {
     /// The nodes that may relay, in ascending order.
     pub(super) relays: Vec<usize>,
     is_relay: Vec<bool>,
+    /// For each node: the relays for which it reports a cost, in ascending order, and that cost.
+    costs: Vec<Vec<(usize, u64)>>,
 }
 
 impl Links {
     /// Tables over `nodes`; only those for which `inside` holds are in the mesh.
-    pub(super) fn new(nodes: &[NodeFact], inside: impl Fn(usize) -> bool) -> Self {
+    pub(super) fn new(nodes: &[NodeFact], paths: &PathReports, inside: impl Fn(usize) -> bool) -> Self {
         let places: HashMap<&str, usize> =
             nodes.iter().enumerate().map(|(place, node)| (node.name.as_str(), place)).collect();
         let size = nodes.len();
@@ -35,6 +37,7 @@ impl Links {
             failed: BTreeMap::new(),
             relays: Vec::new(),
             is_relay: vec![false; size],
+            costs: vec![Vec::new(); size],
         };
         for (place, node) in nodes.iter().enumerate() {
             let default = if inside(place) { node.reports.state("") } else { PathState::Unknown };
@@ -63,6 +66,12 @@ impl Links {
                 }
             }
             links.told[place].sort_unstable();
+            for (peer, path) in paths.get(&node.name).into_iter().flat_map(|report| &report.peers) {
+                if let (Some(&relay), Some(cost)) = (places.get(peer.as_str()), path.cost) {
+                    links.costs[place].push((relay, cost.into()));
+                }
+            }
+            links.costs[place].sort_unstable();
         }
         links
     }
@@ -96,6 +105,16 @@ impl Links {
     /// Whether `from` reports that it does not reach `to` over `relay`.
     pub(super) fn fails(&self, from: usize, to: usize, relay: usize) -> bool {
         self.failed.get(&(from, to)).is_some_and(|failed| failed.contains(&relay))
+    }
+
+    /// What `from` reports as the cost of its path to `relay`, in milliseconds.
+    pub(super) fn cost(&self, from: usize, relay: usize) -> Option<u64> {
+        let costs = &self.costs[from];
+        costs.binary_search_by_key(&relay, |(relay, _)| *relay).ok().map(|at| costs[at].1)
+    }
+
+    pub(super) fn has_costs(&self, node: usize) -> bool {
+        !self.costs[node].is_empty()
     }
 
     /// The relay over which `from` was last told to reach `to`.

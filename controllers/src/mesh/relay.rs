@@ -1,13 +1,26 @@
-//! Selects the relay of a pair by rendezvous hashing (highest random weight) among the relays that both ends reach.
+//! Selects the relay of a pair among those that both ends reach: by the costs that the ends report, and among equally good
+//! relays by rendezvous hashing (highest random weight).
 //!
-//! A pair keeps its relay while that works, so a new relay moves no traffic. The exception is a pair of a relay and an
-//! ordinary node: its relay follows from the ordinary node's name alone. This makes both relays of a two-hop path
-//! choose each other, whichever end the path is seen from.
+//! A pair keeps its relay while that works and no other is much better, so a new relay in the same place moves no traffic.
+//! The exception is a pair of a relay and an ordinary node: its relay follows from the ordinary node alone. This makes
+//! both relays of a two-hop path choose each other, whichever end the path is seen from.
 
 use super::links::Links;
 
 /// The first hop of each end of a pair, as indexes of nodes, in the order of the ends.
 pub(super) type Hops = (usize, usize);
+
+/// How much more than the best relay another one may cost: so many milliseconds, plus that part of the best cost.
+#[derive(Clone, Copy)]
+struct Tolerance {
+    milliseconds: u64,
+    divisor: u64,
+}
+
+/// Within this, relays are equally good.
+const EQUAL: Tolerance = Tolerance { milliseconds: 20, divisor: 4 };
+/// Within this, a pair keeps its relay. The gap between the two prevents flapping.
+const KEPT: Tolerance = Tolerance { milliseconds: 50, divisor: 2 };
 
 /// A relay that both ends reach, and through which their probes arrive.
 pub(super) fn one_hop(links: &Links, a: usize, b: usize) -> Option<usize> {
@@ -34,15 +47,29 @@ fn choose(links: &Links, a: usize, b: usize, trusted: impl Fn(usize) -> bool) ->
         (false, true) => Some(a),
         _ => None,
     };
+    let cost = |relay: usize| match leaf {
+        Some(leaf) => links.cost(leaf, relay),
+        None => Some(links.cost(a, relay)? + links.cost(b, relay)?),
+    };
+    let candidates = || links.relays.iter().copied().filter(usable);
+    // Nodes of 0.3.0 report no costs, and others need some seconds to measure them.
+    let has_costs = links.has_costs(leaf.unwrap_or(a));
+    let lowest = has_costs.then(|| candidates().filter_map(cost).min()).flatten();
+    let is_within = |relay: usize, Tolerance { milliseconds, divisor }| {
+        lowest.is_none_or(|lowest| {
+            cost(relay).is_none_or(|cost| cost <= lowest + milliseconds + lowest / divisor)
+        })
+    };
     if leaf.is_none()
         && let Some(told) = links.told(a, b).filter(|told| links.told(b, a) == Some(*told))
         && links.is_relay(told)
         && usable(&told)
+        && is_within(told, KEPT)
     {
         return Some(told);
     }
     let ends = leaf.map_or_else(|| pair(links, a, b), |leaf| links.hashes[leaf]);
-    best(links, ends, links.relays.iter().copied().filter(usable))
+    best(links, ends, candidates().filter(|relay| is_within(*relay, EQUAL)))
 }
 
 /// Two relays that forward to each other, each of which is reached by one end.

@@ -25,6 +25,7 @@ const RENEWAL_CHECK: Duration = Duration::from_secs(5);
 pub struct Session {
     kube: kube::Client,
     server: Option<ServerUrl>,
+    source: Option<Source>,
     signing_ca: Option<String>,
     servers: watch::Receiver<BTreeSet<IpAddr>>,
     ended: CancellationToken,
@@ -42,6 +43,14 @@ impl Session {
     /// This session's server, if the agent has joined the cluster and so chooses among its servers.
     pub fn server(&self) -> Option<&ServerUrl> {
         self.server.as_ref()
+    }
+
+    /// A client for each known litek8s server, with its URL. This session's server comes first. There are none unless the
+    /// agent has joined the cluster.
+    pub fn all_servers(&self) -> Vec<(ServerUrl, kube::Client)> {
+        let Some(Source::Joined(credentials)) = &self.source else { return Vec::new() };
+        let with_client = |server: ServerUrl| credentials.prober(&server).ok().map(|client| (server, client));
+        credentials.servers().circle().into_iter().filter_map(with_client).collect()
     }
 
     /// The SHA-256 of the cluster's newest CA, if the agent has joined the cluster. A new CA begins a new session.
@@ -160,8 +169,15 @@ impl Sessions {
         }
         let kept = previous.map(|previous| previous.disconnected).filter(|token| !token.is_cancelled());
         let disconnected = kept.unwrap_or_default();
-        let session =
-            Session { kube, server, signing_ca, servers, ended: disconnected.child_token(), disconnected };
+        let session = Session {
+            kube,
+            server,
+            source: source.cloned(),
+            signing_ca,
+            servers,
+            ended: disconnected.child_token(),
+            disconnected,
+        };
         self.0.send_replace(Some(session.clone()));
         session
     }

@@ -126,7 +126,8 @@ pub(crate) fn launch(namespace: &Netns, launch: Launch<'_>) -> Result<Running> {
             command
         }
     };
-    command.envs(launch.environment);
+    // It is meant for an agent of this machine, and a server that is no node would refuse it.
+    command.env_remove("LITEK8S_RESOLV_CONF").envs(launch.environment);
     command.args(&launch.arguments).stdout(log).stderr(errors).current_dir("/").process_group(0);
     let child = command.spawn().with_context(|| format!("start {}", launch.program.display()))?;
     // A process that has ended already is noticed by the caller, which waits for its effect.

@@ -22,7 +22,7 @@ pub(crate) fn rules(home: &Home) -> String {
         "forwarded",
         "nat",
         "prerouting priority dstnat",
-        &["iifname eth0 dnat to udp dport map @forwards"],
+        &["iifname eth0 fib daddr type local dnat to udp dport map @forwards"],
     );
     let masquerade = match home.nat {
         Nat::PortRestricted | Nat::FullCone => "oifname eth0 masquerade",
@@ -73,7 +73,7 @@ fn cone() -> String {
         "\ntable ip {TABLE} {{
 map owners {{ type inet_service : ipv4_addr . inet_service; size 65535; flags dynamic; }}
 chain noted {{ type nat hook postrouting priority srcnat - 1; oifname eth0 add @owners {{ udp sport : ip saddr . udp sport }}; }}
-chain owned {{ type nat hook prerouting priority dstnat + 1; iifname eth0 dnat to udp dport map @owners; }}
+chain owned {{ type nat hook prerouting priority dstnat + 1; iifname eth0 fib daddr type local dnat to udp dport map @owners; }}
 }}"
     )
 }

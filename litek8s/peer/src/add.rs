@@ -2,6 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -147,6 +148,13 @@ impl Add {
         }
         let (name, endpoint) = (&self.name, &configuration.endpoint);
         errln!("added {name}; firewalls and routers must allow UDP traffic to {endpoint}");
+        if self.endpoint.is_none() && is_private(endpoint) {
+            errln!(
+                "warning: {endpoint} is a private address, so the device can connect only from the relay's LAN. To \
+                 connect from elsewhere, forward that UDP port on your router, remove the peer, and add it again with \
+                 --endpoint PUBLIC_ADDRESS:PORT"
+            );
+        }
         Ok(())
     }
 
@@ -166,5 +174,14 @@ impl Add {
                 Some(_) | None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
+    }
+}
+
+/// Whether an endpoint is valid only in its own network (RFC 1918 and RFC 4193).
+fn is_private(endpoint: &Endpoint) -> bool {
+    match endpoint {
+        Endpoint::Address(SocketAddr::V4(at)) => at.ip().is_private(),
+        Endpoint::Address(SocketAddr::V6(at)) => at.ip().is_unique_local(),
+        Endpoint::Name(..) => false,
     }
 }

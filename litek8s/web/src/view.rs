@@ -8,7 +8,7 @@ pub(crate) mod policy;
 mod vips;
 pub(crate) mod workloads;
 
-use litek8s_inspect::{Access, MeshLink, Snapshot, mesh_links};
+use litek8s_inspect::{Access, DirectPath, MeshLink, Snapshot, direct_paths, mesh_links};
 use serde::Serialize;
 
 use crate::connect::Target;
@@ -34,6 +34,8 @@ pub(crate) struct ClusterView {
     nodes: Vec<nodes::NodeView>,
     /// The pairs of nodes in the mesh that are not known to be direct.
     links: Vec<MeshLink>,
+    /// The direct pairs whose kind of path is known.
+    paths: Vec<DirectPath>,
     vips: Vec<vips::Vip>,
     vip_events: Vec<events::EventView>,
     notices: Vec<Notice>,
@@ -44,6 +46,7 @@ pub(crate) fn cluster(objects: &Snapshot, target: &Target) -> ClusterView {
         target: target.clone(),
         nodes: nodes::nodes(objects),
         links: mesh_links(&objects.nodes, &objects.states),
+        paths: direct_paths(&objects.nodes, &objects.states),
         vips: vips::vips(objects),
         vip_events: events::newest(objects, |event| {
             event.reason.as_deref().is_some_and(|reason| reason.starts_with("Vip"))

@@ -7,6 +7,8 @@ use std::str::FromStr;
 /// The bit of the conntrack mark that says that one of our Services has translated a connection. The status `DNAT` does
 /// not: Docker's connections have it too.
 pub const TRANSLATED: u32 = 0x2000_0000;
+/// The bit that the mesh sets for connections between pods on a trusted LAN.
+const ROUTED: u32 = 0x0800_0000;
 
 /// What lets pods' packets pass a firewall in which the agent keeps no chains, also after a reboot.
 pub const MANUAL_FIX: &str = "With iptables, Docker or ufw, run `iptables -I INPUT -i litek8s+ -j ACCEPT; iptables -I \
@@ -72,6 +74,7 @@ pub(crate) enum Accept {
     RepliesTo(&'static str),
     Services,
     HostPorts,
+    TrustedLan,
     Port(Port),
     /// The following ones are only from our interfaces.
     ClusterReplies,
@@ -112,9 +115,10 @@ impl Hook {
                     .chain(ICMP.map(Accept::ClusterProtocol));
                 always.chain(own.iter().copied().map(Accept::ClusterPort)).chain(open).collect()
             }
-            (Self::Forward, _) => {
-                from.chain(INTERFACES.map(Accept::RepliesTo)).chain([Accept::HostPorts]).collect()
-            }
+            (Self::Forward, _) => from
+                .chain(INTERFACES.map(Accept::RepliesTo))
+                .chain([Accept::HostPorts, Accept::TrustedLan])
+                .collect(),
             (Self::Output, _) => INTERFACES.into_iter().map(Accept::To).chain([Accept::Services]).collect(),
         }
     }
@@ -129,6 +133,7 @@ impl Accept {
             Self::RepliesTo(interface) => format!("replies to {interface}"),
             Self::Services => "translated by a Service".to_owned(),
             Self::HostPorts => "host ports of pods".to_owned(),
+            Self::TrustedLan => "pods on a trusted LAN".to_owned(),
             Self::Port(port) => format!("requested port {port}"),
             Self::ClusterReplies => "replies from the cluster".to_owned(),
             Self::ClusterProtocol(number) => format!("protocol {number} from the cluster"),
@@ -144,6 +149,7 @@ impl Accept {
                 format!("-o {interface} -m conntrack --ctstate RELATED,ESTABLISHED")
             }
             Self::Services => format!("-m connmark --mark {TRANSLATED:#x}/{TRANSLATED:#x}"),
+            Self::TrustedLan => format!("-m connmark --mark {ROUTED:#x}/{ROUTED:#x}"),
             Self::HostPorts => format!("-o {BRIDGE} -m conntrack --ctstate DNAT"),
             Self::Port(Port { number, protocol }) => format!("-p {protocol} --dport {number}"),
             Self::ClusterReplies => "-i litek8s+ -m conntrack --ctstate RELATED,ESTABLISHED".to_owned(),
@@ -161,6 +167,7 @@ impl Accept {
             Self::To(interface) => format!("oifname {interface:?}"),
             Self::RepliesTo(interface) => format!("oifname {interface:?} ct state established,related"),
             Self::Services => format!("ct mark & {TRANSLATED:#x} == {TRANSLATED:#x}"),
+            Self::TrustedLan => format!("ct mark & {ROUTED:#x} == {ROUTED:#x}"),
             Self::HostPorts => format!("oifname {BRIDGE:?} ct status dnat"),
             Self::Port(Port { number, protocol }) => format!("{protocol} dport {number}"),
             Self::ClusterReplies => "iifname \"litek8s*\" ct state established,related".to_owned(),

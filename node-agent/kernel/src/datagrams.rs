@@ -4,13 +4,13 @@
 //! A raw socket receives a copy of every UDP datagram. A BPF filter makes the kernel copy only those that begin with
 //! our mark, so that the packets of a busy tunnel cost nothing here.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrIn6, recvfrom, sendto,
-    socket,
+    AddressFamily, ControlMessage, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrIn6,
+    recvfrom, sendmsg, sendto, socket,
 };
 use tokio::io::unix::AsyncFd;
 
@@ -80,6 +80,21 @@ impl Datagrams {
     /// # Errors
     /// When the kernel already knows that the destination is unreachable.
     pub fn send(&self, port: u16, to: SocketAddr, hops: Option<u8>, payload: &[u8]) -> io::Result<()> {
+        self.send_from(None, port, to, hops, payload)
+    }
+
+    /// As [`send`](Self::send). An IPv4 datagram gets the `source` address, if there is one.
+    ///
+    /// # Errors
+    /// Also when the source is not an address of this node.
+    pub fn send_from(
+        &self,
+        source: Option<Ipv4Addr>,
+        port: u16,
+        to: SocketAddr,
+        hops: Option<u8>,
+        payload: &[u8],
+    ) -> io::Result<()> {
         let length = u16::try_from(HEADER + payload.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
         // A UDP checksum of 0 means "none", which IPv4 allows.
         let header = [port, to.port(), length, 0].map(u16::to_be_bytes).concat();
@@ -91,7 +106,11 @@ impl Datagrams {
                 let socket = self.four.get_ref();
                 set(socket, libc::IPPROTO_IP, libc::IP_TTL, &hops)?;
                 let to = SockaddrIn::from(SocketAddrV4::new(*to.ip(), 0));
-                sendto(socket.as_raw_fd(), &datagram, &to, flags)?;
+                let address = |ip: Ipv4Addr| libc::in_addr { s_addr: ip.to_bits().to_be() };
+                let source = address(source.unwrap_or(Ipv4Addr::UNSPECIFIED));
+                let info = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: source, ipi_addr: source };
+                let control = [ControlMessage::Ipv4PacketInfo(&info)];
+                sendmsg(socket.as_raw_fd(), &[IoSlice::new(&datagram)], &control, flags, Some(&to))?;
             }
             SocketAddr::V6(to) => {
                 let socket = self.six.as_ref().ok_or(io::ErrorKind::Unsupported)?.get_ref();
@@ -108,6 +127,14 @@ impl Datagrams {
     /// # Errors
     /// When a socket can no longer be used.
     pub async fn receive(&self) -> Result<Datagram, KernelError> {
+        Ok(self.receive_with_destination().await?.0)
+    }
+
+    /// As [`receive`](Self::receive), with the address of this node that an IPv4 datagram was sent to.
+    ///
+    /// # Errors
+    /// When a socket can no longer be used.
+    pub async fn receive_with_destination(&self) -> Result<(Datagram, Option<Ipv4Addr>), KernelError> {
         let four = hear(&self.four, read_v4);
         let Some(six) = &self.six else { return four.await };
         tokio::select! {
@@ -117,10 +144,12 @@ impl Datagrams {
     }
 }
 
+type Received = (Datagram, Option<Ipv4Addr>);
+
 async fn hear(
     socket: &AsyncFd<OwnedFd>,
-    read: fn(&OwnedFd) -> nix::Result<Option<Datagram>>,
-) -> Result<Datagram, KernelError> {
+    read: fn(&OwnedFd) -> nix::Result<Option<Received>>,
+) -> Result<Received, KernelError> {
     loop {
         let mut ready = socket.readable().await.map_err(KernelError::Socket)?;
         match ready.try_io(|socket| read(socket.get_ref()).map_err(Into::into)) {
@@ -131,7 +160,7 @@ async fn hear(
     }
 }
 
-fn read_v4(socket: &OwnedFd) -> nix::Result<Option<Datagram>> {
+fn read_v4(socket: &OwnedFd) -> nix::Result<Option<Received>> {
     let mut buffer = [0; MOST];
     let (length, from) = recvfrom::<SockaddrIn>(socket.as_raw_fd(), &mut buffer)?;
     // Raw sockets deliver the IP header for IPv4 only.
@@ -141,7 +170,8 @@ fn read_v4(socket: &OwnedFd) -> nix::Result<Option<Datagram>> {
     if let Some(found) = &mut found {
         found.hops = Some(hops(buffer[8]));
     }
-    Ok(found)
+    let destination = Ipv4Addr::new(buffer[16], buffer[17], buffer[18], buffer[19]);
+    Ok(found.map(|found| (found, Some(destination))))
 }
 
 /// Estimates the number of hops from the remaining TTL: systems start with one of a few well-known values.
@@ -149,11 +179,11 @@ fn hops(left: u8) -> u8 {
     [64, 128, 255].into_iter().find(|given| *given >= left).unwrap_or(u8::MAX) - left
 }
 
-fn read_v6(socket: &OwnedFd) -> nix::Result<Option<Datagram>> {
+fn read_v6(socket: &OwnedFd) -> nix::Result<Option<Received>> {
     let mut buffer = [0; MOST];
     let (length, from) = recvfrom::<SockaddrIn6>(socket.as_raw_fd(), &mut buffer)?;
     let from = from.map(|from| IpAddr::from(from.ip()));
-    Ok(from.and_then(|from| datagram(from, buffer.get(..length)?)))
+    Ok(from.and_then(|from| Some((datagram(from, buffer.get(..length)?)?, None))))
 }
 
 fn datagram(from: IpAddr, bytes: &[u8]) -> Option<Datagram> {

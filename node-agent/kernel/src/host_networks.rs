@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use ipnet::IpNet;
 use litek8s_plan::IPVS_INTERFACE;
+use litek8s_plan::mesh::ROUTED_PROTOCOL;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteType};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -69,7 +70,8 @@ impl HostNetwork {
     }
 
     fn of_route(route: &RouteMessage, names: &Names) -> Option<Self> {
-        if route.header.kind != RouteType::Unicast || read_route(route, names).is_some() {
+        let is_lane = u8::from(route.header.protocol) == ROUTED_PROTOCOL;
+        if route.header.kind != RouteType::Unicast || is_lane || read_route(route, names).is_some() {
             return None;
         }
         let mut found =

@@ -4,7 +4,8 @@
 //!
 //! [`compile`] turns [`MeshFacts`] into [`Mesh`], and [`diff`] turns [`Mesh`] and [`ObservedDevice`] into [`MeshOp`]s,
 //! peer by peer. A [`Path`] turns probes and their answers into what the node reports about a peer. A [`Puncher`] opens
-//! a path between two NATs.
+//! a path between two NATs. The [`Navigator`] combines them, and keeps looking for a better kind of path: see
+//! [`PathTask`].
 
 mod addresses;
 mod candidates;
@@ -14,18 +15,23 @@ mod compile;
 mod desired;
 mod external;
 mod filter;
+mod routed;
 
 mod diff;
 mod link;
 
+mod cost;
 mod delivery;
 mod fallback;
 mod fit;
+mod lane;
 mod large;
 mod path;
 mod pulse;
 mod punch;
 mod timeout;
+mod traffic;
+mod upgrade;
 
 mod navigator;
 
@@ -37,10 +43,12 @@ pub use diff::{MeshOp, ObservedDevice, ObservedPeer, diff};
 pub use external::{External, ExternalFilter};
 pub use facts::{MeshFacts, MeshNode, Own};
 pub use filter::{FILTER_TABLE, OverlayChain, OverlayFilter, OverlayHook, OverlayRule};
+pub use lane::Lane;
 pub use link::{LinkOp, ObservedLink, link_diff};
-pub use navigator::{Member, MeshTask, Navigator, PeerPath, PeerReach, Rewritten};
+pub use navigator::{Member, MeshTask, Navigator, PathFacts, PathTask, PeerPath, PeerReach, Rewritten};
 pub use path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 pub use punch::{PunchEffect, PunchFacts, Puncher};
+pub use routed::{ROUTED_MARK, ROUTED_PROTOCOL, ROUTED_TABLE, RoutedFilter};
 
 /// The routing protocol number (`rtm_protocol`) of the mesh's routes.
 pub const MESH_PROTOCOL: u8 = 111;

@@ -3,9 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
-use litek8s_nft::{Chain, CtStatus, Family, Hook, Match, Nat, Rule, Statement, Table, Test, Verdict};
+use litek8s_nft::{
+    Chain, CtStatus, Datum, Family, Hook, Match, Nat, Rule, Selector, Statement, Table, Test, Verdict,
+};
 
-use crate::mesh::DEVICE;
+use crate::mesh::{DEVICE, ROUTED_MARK};
 
 /// The name of the table that masquerades, in family `inet`.
 pub const PODS_TABLE: &str = "litek8s-pods";
@@ -33,20 +35,20 @@ pub struct PortMapping {
 }
 
 /// The table that masquerades packets from these pod networks, unless they stay in the cluster: on `bridge`, in the
-/// mesh, or on the link to the node's DNS server. `None` without networks.
+/// mesh, on a trusted LAN, or on the link to the node's DNS server. `None` without networks.
 pub fn pods_table(networks: &[IpNet], bridge: &str) -> Option<Table> {
     if networks.is_empty() {
         return None;
     }
     let inside = [DEVICE, bridge, "litek8s-dns"]
         .map(|link| Rule::new([Match::output(link)], [Verdict::Accept.into()]));
+    let routed = Match::is(Selector::CtMark(ROUTED_MARK), Datum::Mark(ROUTED_MARK));
+    let inside = inside.into_iter().chain([Rule::new([routed], [Verdict::Accept.into()])]);
     let leaving = networks.iter().map(|network| Rule::new([Match::source(*network)], [MASQUERADE]));
     let mut table = Table::new(PODS_TABLE);
     // After `srcnat` (100), and so after pods with a VIP got it as their source: the first translation of a connection
     // counts.
-    table
-        .chains
-        .insert("leaving".into(), Chain::nat(Hook::Postrouting, 110, inside.into_iter().chain(leaving)));
+    table.chains.insert("leaving".into(), Chain::nat(Hook::Postrouting, 110, inside.chain(leaving)));
     Some(table)
 }
 

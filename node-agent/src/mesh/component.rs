@@ -8,10 +8,11 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Session, Subscription};
 use litek8s_plan::VipPorts;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OnceCell, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::members::{Heard, Seen};
+use super::tls::TlsRelay;
 use super::{Means, MeshMetrics, Says, say};
 use crate::Options;
 use crate::change::NodeProjection;
@@ -25,6 +26,7 @@ pub(crate) struct Mesh {
     means: Means,
     metrics: MeshMetrics,
     client: Client,
+    tls: TlsRelay,
     /// Gets the addresses of the API servers. `None` beside a kubelet: a pod reaches the API through a Service IP,
     /// which is not the address of a node.
     servers: Option<watch::Sender<BTreeSet<IpAddr>>>,
@@ -43,6 +45,8 @@ impl Mesh {
         let metrics = MeshMetrics::new(&context.metrics);
         let standalone = context.mode == Mode::Standalone;
         let (servers_tx, servers_rx) = watch::channel(BTreeSet::new());
+        let ((tls_wanted, wanted), (link, tls_link)) =
+            (watch::channel(Default::default()), watch::channel(None));
         let means = Means {
             node: client.node_name().to_owned(),
             addresses: context.addresses.clone(),
@@ -56,8 +60,18 @@ impl Mesh {
             connects_pods: standalone,
             state_dir: options.state_dir.clone(),
             results: context.probes.mesh.clone(),
+            tls_wanted,
+            tls_link,
         };
-        let mesh = Self { means, metrics, client: client.clone(), servers: standalone.then_some(servers_tx) };
+        let tls = TlsRelay {
+            node: means.node.clone(),
+            wireguard_port: means.port,
+            wanted,
+            link,
+            socket: OnceCell::new(),
+        };
+        let mesh =
+            Self { means, metrics, client: client.clone(), tls, servers: standalone.then_some(servers_tx) };
         options.mesh.unwrap_or(standalone).then_some(mesh)
     }
 }
@@ -68,7 +82,7 @@ impl Component for Mesh {
     }
 
     fn run(self: Box<Self>, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-        let Self { means, metrics, client, servers } = *self;
+        let Self { means, metrics, client, tls, servers } = *self;
         Box::pin(async move {
             let (nodes_tx, nodes_rx) = mpsc::channel(CHANGES);
             let (says_tx, says_rx) = watch::channel(Says::default());
@@ -77,10 +91,10 @@ impl Component for Mesh {
                 if let Some(servers) = &servers {
                     servers.send_replace(session.server_addresses().borrow().clone());
                 }
-                let (client, nodes, says) =
-                    (&client, forward(nodes.resubscribe(), &nodes_tx), says_rx.clone());
+                let (client, tls, nodes, says) =
+                    (&client, &tls, forward(nodes.resubscribe(), &nodes_tx), says_rx.clone());
                 async move {
-                    tokio::join!(nodes, say::keep(client, &session, says));
+                    tokio::join!(nodes, say::keep(client, &session, says), tls.keep(&session));
                 }
             });
             tokio::select! {

@@ -1,6 +1,6 @@
 //! Follows the MeshPeers that the relays' Nodes list, and the sessions of this node's own. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
@@ -10,6 +10,8 @@ use litek8s_plan::mesh::{External, ExternalFilter, Mesh, MeshRoute, ObservedDevi
 
 /// The seconds after a handshake at which WireGuard discards its session (`REJECT_AFTER_TIME`).
 const SESSION_LIFETIME: u64 = 180;
+/// The size of a handshake initiation in bytes.
+const INITIATION_SIZE: u64 = 148;
 /// How long a peer without a session keeps its endpoint. WireGuard would call it there for ever.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a route outlasts its last peer. Until TCP gives up (`tcp_retries2`), pods repeat what they had sent to it,
@@ -24,6 +26,8 @@ pub(super) struct Externals {
     routes: BTreeMap<IpNet, (MeshRoute, Instant)>,
     /// Since when own peers have had an endpoint and no session.
     expired: BTreeMap<PeerKey, Instant>,
+    /// The own peers that were connected at the last reading.
+    connected: BTreeSet<PeerKey>,
 }
 
 impl Externals {
@@ -73,14 +77,19 @@ impl Externals {
         now: Instant,
     ) -> ExternalSessions {
         let (mut sessions, mut expired) = (ExternalSessions::default(), BTreeMap::new());
+        let mut connected = BTreeSet::new();
         for (peer, found) in self.present(own, device) {
-            let is_connected = found.handshake.is_some_and(|age| age < SESSION_LIFETIME);
+            // WireGuard in user space counts a handshake once it has answered, whether or not the answer arrives.
+            let has_sent_data = found.received % INITIATION_SIZE != 0;
+            let is_connected = found.handshake.is_some_and(|age| age < SESSION_LIFETIME)
+                && (has_sent_data || self.connected.contains(&peer.key));
+            connected.extend(is_connected.then_some(peer.key));
             sessions.by_key.insert(peer.key.to_string(), is_connected);
             if !is_connected && found.endpoint.is_some() {
                 expired.insert(peer.key, self.expired.get(&peer.key).copied().unwrap_or(now));
             }
         }
-        self.expired = expired;
+        (self.expired, self.connected) = (expired, connected);
         sessions
     }
 }
@@ -124,12 +133,14 @@ mod tests {
 
     #[test]
     fn only_a_peer_that_has_left_loses_its_endpoint() {
-        for (handshake, is_connected) in [(Some(5), true), (Some(200), false), (None, false)] {
+        for (handshake, received, is_connected) in
+            [(Some(5), 180, true), (Some(5), 3 * 148, false), (Some(200), 180, false), (None, 0, false)]
+        {
             let (mut externals, start) = (laptop(), Instant::now());
             let (mesh, own) = planned(&mut externals, start);
             let (endpoint, allowed_ips) =
                 ("198.51.100.7:4000".parse().ok(), mesh.peers[&KEY].allowed_ips.clone());
-            let peer = ObservedPeer { endpoint, allowed_ips, handshake, ..ObservedPeer::default() };
+            let peer = ObservedPeer { endpoint, allowed_ips, handshake, received, ..ObservedPeer::default() };
             let device = ObservedDevice { peers: [(KEY, peer)].into(), ..ObservedDevice::default() };
             assert_eq!(externals.observe(&own, &device, start).by_key[&KEY.to_string()], is_connected);
             assert!(!planned(&mut externals, start).0.peers[&KEY].hushed);

@@ -2,8 +2,8 @@
 
 use litek8s_kernel::{Conntrack, HostNetwork, KernelError, Netns, Overlay};
 use litek8s_plan::mesh::{
-    DEVICE, Device, External, ExternalFilter, LinkOp, Mesh, MeshOp, MeshRoute, Missing, ObservedDevice,
-    OverlayFilter, diff, link_diff,
+    DEVICE, Device, ExternalFilter, LinkOp, Mesh, MeshOp, MeshRoute, Missing, ObservedDevice, OverlayFilter,
+    diff, link_diff,
 };
 use litek8s_tunnel::{DataPlane, KeyPair};
 
@@ -12,10 +12,15 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::state::OpenedDevice;
+use super::trusted_lan::TrustedLan;
+
 /// The device with its addresses, routes and filter.
 pub(super) struct Ground {
     pub(super) plane: Box<dyn DataPlane>,
     pub(super) overlay: Overlay,
+    /// `None` beside a kubelet, where another program connects the pods.
+    pub(super) lan: Option<TrustedLan>,
     pub(super) key: KeyPair,
     /// The device settings and routes that were last applied successfully.
     laid: Option<(Device, BTreeMap<IpNet, MeshRoute>)>,
@@ -31,6 +36,7 @@ impl Ground {
     pub(super) async fn open(
         plane: Box<dyn DataPlane>,
         overlay: Overlay,
+        lan: Option<TrustedLan>,
         key: KeyPair,
         port: u16,
     ) -> anyhow::Result<Self> {
@@ -39,20 +45,22 @@ impl Ground {
         let is_configured =
             !device.peers.is_empty() || device.port == port && overlay.relayed().await?.is_some();
         let inherited = is_configured.then_some(device);
-        Ok(Self { plane, overlay, key, laid: None, filter: None, routes_dns: true, inherited })
+        Ok(Self { plane, overlay, lan, key, laid: None, filter: None, routes_dns: true, inherited })
     }
 
-    /// Whether an earlier agent has removed a saved MeshPeer of this node, or given it other addresses.
-    pub(super) fn has_revoked(&self, peer: &External) -> bool {
-        self.inherited.as_ref().is_some_and(|device| {
-            let allowed_ips = device.peers.get(&peer.key).map(|found| &found.allowed_ips);
-            !peer.addresses.iter().all(|ip| allowed_ips.is_some_and(|all| all.contains(&ip.addr().into())))
-        })
+    pub(super) fn opened(&self) -> OpenedDevice {
+        OpenedDevice {
+            key: self.key.public(),
+            carrier: self.plane.carrier(),
+            inherited: self.inherited.clone(),
+        }
     }
 
-    /// Makes the next pass compare addresses and routes again, even if the plan has not changed.
-    pub(super) fn doubt(&mut self) {
+    /// Makes the next pass compare addresses and routes again, even if the plan has not changed. `links` are the addresses
+    /// of the node's other links.
+    pub(super) fn doubt(&mut self, links: &[(IpNet, u32)]) {
         self.laid = None;
+        self.lan.iter_mut().for_each(|lan| lan.doubt(links));
     }
 
     /// Applies the plan to device, addresses, routes and filter. A failed change does not stop the others.
@@ -210,10 +218,14 @@ impl Ground {
     /// Restores the peers of the previous device on a new one.
     pub(super) async fn restore(&self, last: &ObservedDevice) {
         for op in litek8s_tunnel::replay(last) {
-            let applied = self.plane.apply(&op).await;
-            // The failure is logged; the next pass tries the same change again.
-            let _ = self.report(&op.to_string(), applied);
+            self.change(&op).await;
         }
+    }
+
+    /// Makes one change to the device. A failure is only logged, because the device is read again afterwards.
+    pub(super) async fn change(&self, op: &MeshOp) {
+        tracing::debug!("{op}");
+        let _ = self.report(&op.to_string(), self.plane.apply(op).await);
     }
 
     pub(super) async fn observe(&self) -> Option<ObservedDevice> {

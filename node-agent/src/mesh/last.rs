@@ -21,8 +21,8 @@ const PORTS: &str = "punched-ports.json";
 pub(super) struct LastKnown {
     nodes: Kept<Vec<Node>>,
     ports: Kept<Rewritten>,
-    /// The keys, networks, endpoints and MeshPeers of the members, as last seen.
-    members: Vec<(MeshNode, Vec<External>)>,
+    /// The keys, networks, endpoints and MeshPeers of the members, and whether they trust their LAN, as last seen.
+    members: Vec<(MeshNode, Vec<External>, bool)>,
 }
 
 impl LastKnown {
@@ -32,7 +32,7 @@ impl LastKnown {
                 nodes
                     .iter()
                     .map(Seen::of)
-                    .filter_map(|seen| Some((seen.member?.node, seen.external_peers)))
+                    .filter_map(|seen| Some((seen.member?.node, seen.external_peers, seen.trusts_lan)))
                     .collect::<Vec<_>>()
             }),
             ports: Kept::open(Checkpoint::new(state_dir, PORTS), Rewritten::clone),
@@ -56,14 +56,19 @@ impl LastKnown {
     }
 
     /// Saves the Nodes if a member has come or gone, or has another key, network or endpoint: without these a rebooted
-    /// node cannot reach it. Likewise for its MeshPeers, so that no boot admits a deleted one. Reports change often, and
+    /// node cannot reach it. Likewise for its MeshPeers and its trust in the LAN, so that no boot admits what was
+    /// revoked. Reports change often, and
     /// can wait for [`Self::save_nodes`].
     pub(super) fn save_if_members_changed<'a>(&mut self, nodes: impl Iterator<Item = &'a Seen>) {
         let nodes: Vec<&Seen> = nodes.collect();
-        let members =
-            || nodes.iter().filter_map(|node| Some((&node.member.as_ref()?.node, &node.external_peers)));
-        if members().ne(self.members.iter().map(|(node, peers)| (node, peers))) {
-            self.members = members().map(|(node, peers)| (node.clone(), peers.clone())).collect();
+        let members = || {
+            nodes
+                .iter()
+                .filter_map(|node| Some((&node.member.as_ref()?.node, &node.external_peers, node.trusts_lan)))
+        };
+        if members().ne(self.members.iter().map(|(node, peers, trusts)| (node, peers, *trusts))) {
+            self.members =
+                members().map(|(node, peers, trusts)| (node.clone(), peers.clone(), trusts)).collect();
             self.save_nodes(nodes.into_iter());
         }
     }

@@ -2,8 +2,8 @@
 //! router supports.
 //!
 //! When an agent ends, the mapping stays until it expires, as the rest of the node's configuration stays. The router's
-//! own statement about its external address is not used, because there may be another NAT behind it; other nodes report
-//! the address that they see.
+//! own statement about its external address is only a last resort for phones, because there may be another NAT behind it.
+//! Nodes use the address that other nodes see.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,9 +13,12 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use crab_nat::pcp::{BaseMapRequest, Nonce};
-use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, TimeoutConfig, natpmp, pcp};
+use crab_nat::{
+    InternetProtocol, PortMapping, PortMappingOptions, PortMappingType, TimeoutConfig, natpmp, pcp,
+};
 use igd_next::aio::tokio::search_gateway;
 use igd_next::{AddPortError, PortMappingProtocol, SearchOptions};
+use litek8s_crds::MappedPort;
 use litek8s_daemon::backoff::Exponential;
 use litek8s_kernel::{Netns, Overlay};
 use litek8s_plan::mesh::is_private;
@@ -23,6 +26,8 @@ use litek8s_tunnel::KeyPair;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use crate::probe_results::send_if_changed;
 
 /// The requested lifetime of a mapping, in seconds. Routers may grant a shorter or a longer one.
 const LEASE: u32 = 2 * 60 * 60;
@@ -32,7 +37,7 @@ const AGAIN: Duration = Duration::from_secs(10 * 60);
 const SOONEST: Duration = Duration::from_secs(30);
 /// The pauses after the router granted nothing. It may take longer to boot than the node.
 const RETRY: Exponential = Exponential::new(Duration::from_secs(5), AGAIN);
-/// The external ports to ask for when WireGuard's own is taken: the first of the dynamic range, and their number.
+/// The external ports to ask for besides WireGuard's own: the first of the dynamic range, and their number.
 const DYNAMIC_PORTS: (u16, u16) = (49_152, 16_384);
 /// The first delay before a request is repeated, which doubles each time, and the number of repetitions.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -43,12 +48,22 @@ const SEARCH: Duration = Duration::from_secs(3);
 const NAME: &str = "litek8s mesh";
 
 /// The external port of the router that leads to WireGuard's, and the lifetime of the mapping in seconds.
-type Granted = (u16, u32);
+type Granted = (MappedPort, u32);
+
+/// What the own Node says about the port to ask for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Preference {
+    /// Phones have a relay's port in their configuration, so other nodes leave WireGuard's own port to it.
+    pub(super) is_relay: bool,
+    /// The port that was granted last, possibly to an earlier agent.
+    pub(super) held: Option<u16>,
+}
 
 /// The task that maintains the mapping. Dropping this ends the task.
 pub(super) struct Mapping {
     /// The external port of the router that leads to WireGuard's port, while there is one.
-    pub(super) port: watch::Receiver<Option<u16>>,
+    pub(super) port: watch::Receiver<Option<MappedPort>>,
+    preference: watch::Sender<Option<Preference>>,
     renew: Arc<Notify>,
     /// The endpoints at which other nodes last saw this one.
     seen: BTreeSet<SocketAddr>,
@@ -60,13 +75,18 @@ impl Mapping {
     pub(super) fn start(addresses: watch::Receiver<Vec<IpAddr>>, port: u16, key: &KeyPair) -> Self {
         let (tell, told) = watch::channel(None);
         let (nonce, renew) = (nonce(key), Arc::new(Notify::new()));
-        let requests = renew.clone();
+        let (requests, (preference, preferred)) = (renew.clone(), watch::channel(None));
         let task = tokio::spawn(async move {
             if let Some(port) = NonZeroU16::new(port) {
-                keep(addresses, port, nonce, &requests, tell).await;
+                keep(addresses, preferred, port, nonce, &requests, tell).await;
             }
         });
-        Self { port: told, renew, seen: BTreeSet::new(), task }
+        Self { port: told, preference, renew, seen: BTreeSet::new(), task }
+    }
+
+    /// The router is not asked before the first call.
+    pub(super) fn prefer(&self, preference: Preference) {
+        send_if_changed(&self.preference, Some(preference));
     }
 
     /// Asks the router again now, because it may have lost the mapping.
@@ -92,20 +112,24 @@ impl Drop for Mapping {
 
 async fn keep(
     mut addresses: watch::Receiver<Vec<IpAddr>>,
+    mut preferred: watch::Receiver<Option<Preference>>,
     port: NonZeroU16,
     nonce: Nonce,
     renew: &Notify,
-    tell: watch::Sender<Option<u16>>,
+    tell: watch::Sender<Option<MappedPort>>,
 ) {
-    let (mut held, mut failures) = (None::<(u16, Instant)>, 0_u32);
-    loop {
+    let (mut held, mut failures) = (None::<(MappedPort, Instant)>, 0_u32);
+    let mut last_port = None;
+    while let Ok(Some(preference)) = preferred.wait_for(Option::is_some).await.map(|known| *known) {
+        last_port = held.map(|(mapped, _)| mapped.port).or(last_port).or(preference.held);
+        let ports = external_ports(last_port, preference.is_relay.then_some(port.get()), nonce);
         // A node with a public address needs no mapping.
         let own = addresses.borrow_and_update().iter().find_map(|address| match address {
             IpAddr::V4(own) if is_private(*address) => Some(*own),
             IpAddr::V4(_) | IpAddr::V6(_) => None,
         });
         let granted = match own.zip(router().await) {
-            Some((own, router)) => ask(router, own, port, held.map(|(port, _)| port), nonce).await,
+            Some((own, router)) => ask(router, own, port, &ports, nonce).await,
             None => None,
         };
         let lease = granted.map(|(_, seconds)| Duration::from_secs(seconds.into()));
@@ -114,9 +138,9 @@ async fn keep(
             Some(((port, _), lease)) => Some((port, Instant::now() + lease)),
             None => held.filter(|(_, end)| *end > Instant::now()),
         };
-        let port = held.map(|(port, _)| port);
-        if tell.send_if_modified(|before| std::mem::replace(before, port) != port) {
-            tracing::info!(port, "what the router lets in for WireGuard");
+        let mapped = held.map(|(mapped, _)| mapped);
+        if tell.send_if_modified(|before| std::mem::replace(before, mapped) != mapped) {
+            tracing::info!(port = mapped.map(|mapped| mapped.port), "what the router lets in for WireGuard");
         }
         let pause = lease.map_or(RETRY.delay(failures), |lease| (lease / 2).clamp(SOONEST, AGAIN));
         failures = tokio::select! {
@@ -147,29 +171,38 @@ async fn ask(
     router: Ipv4Addr,
     own: Ipv4Addr,
     port: NonZeroU16,
-    held: Option<u16>,
+    external_ports: &[u16],
     nonce: Nonce,
 ) -> Option<Granted> {
     let timing =
         TimeoutConfig { initial_timeout: PATIENCE, max_retries: REPETITIONS, max_retry_timeout: None };
     let options = PortMappingOptions {
-        external_port: held.and_then(NonZeroU16::new).or(Some(port)),
+        external_port: external_ports.first().copied().and_then(NonZeroU16::new),
         lifetime_seconds: Some(LEASE),
         timeout_config: Some(timing),
     };
-    let granted = |mapping: PortMapping| (mapping.external_port().get(), mapping.lifetime());
+    let granted =
+        |mapping: &PortMapping, address| (mapped(mapping.external_port().get(), address), mapping.lifetime());
     let request = BaseMapRequest::new(router.into(), own.into(), InternetProtocol::Udp, port);
     match pcp::port_mapping(request, Some(nonce), None, options).await {
-        Ok(mapping) => return Some(granted(mapping)),
+        Ok(mapping) => {
+            let address = match mapping.mapping_type() {
+                PortMappingType::Pcp { external_ip, .. } => Some(external_ip),
+                PortMappingType::NatPmp => None,
+            };
+            return Some(granted(&mapping, address));
+        }
         Err(error) => tracing::debug!(%error, %router, "no mapping by PCP"),
     }
     // A router that supports only NAT-PMP may not answer a PCP request at all.
     match natpmp::port_mapping(router.into(), InternetProtocol::Udp, port, options).await {
-        Ok(mapping) => return Some(granted(mapping)),
+        Ok(mapping) => {
+            let address = natpmp::external_address(router.into(), Some(timing)).await;
+            return Some(granted(&mapping, address.ok().map(IpAddr::from)));
+        }
         Err(error) => tracing::debug!(%error, %router, "no mapping by NAT-PMP"),
     }
-    match by_upnp(router, SocketAddr::from((own, port.get())), &external_ports(held, port.get(), nonce)).await
-    {
+    match by_upnp(router, SocketAddr::from((own, port.get())), external_ports).await {
         Ok(granted) => Some(granted),
         Err(error) => {
             tracing::debug!(error = format!("{error:#}"), %router, "no mapping by UPnP");
@@ -178,22 +211,36 @@ async fn ask(
     }
 }
 
-/// The external ports to ask a UPnP gateway for, in order. They are the same in each round and for the next agent, so
+/// A private address shows that there is another NAT in front of the router, and is left out.
+fn mapped(port: u16, address: Option<IpAddr>) -> MappedPort {
+    let address = address.map(|address| address.to_canonical());
+    MappedPort::new(port, address.filter(|address| !is_private(*address) && !address.is_unspecified()))
+}
+
+/// The external ports to ask for, in order. They are the same in each round and for the next agent, so
 /// that a mapping is renewed and no further one is added.
-fn external_ports(held: Option<u16>, own: u16, nonce: Nonce) -> Vec<u16> {
+fn external_ports(held: Option<u16>, own: Option<u16>, nonce: Nonce) -> Vec<u16> {
     let (first, count) = DYNAMIC_PORTS;
     let derived = nonce.map(|word| first + u16::try_from(word % u32::from(count)).unwrap_or_default());
-    let others = std::iter::once(own).chain(derived).filter(|port| Some(*port) != held);
+    let others = own.into_iter().chain(derived).filter(|port| Some(*port) != held);
     held.into_iter().chain(others).collect()
 }
 
 /// Accepts only an answer of the router itself, because any host on the network can claim to be a UPnP gateway.
 async fn by_upnp(router: Ipv4Addr, own: SocketAddr, ports: &[u16]) -> anyhow::Result<Granted> {
-    let mut options = SearchOptions::default();
-    options.bind_addr = SocketAddr::new(own.ip(), 0);
-    options.timeout = Some(SEARCH);
-    let found = search_gateway(options).await?;
-    anyhow::ensure!(found.addr.ip() == IpAddr::from(router), "{} is not this node's router", found.addr);
+    let search = |unicast: Option<Ipv4Addr>| {
+        let mut options = SearchOptions::default();
+        options.bind_addr = SocketAddr::new(own.ip(), 0);
+        options.timeout = Some(SEARCH);
+        options.broadcast_address.set_ip(unicast.map_or(options.broadcast_address.ip(), IpAddr::from));
+        search_gateway(options)
+    };
+    let mut found = search(None).await?;
+    if found.addr.ip() != router {
+        // Another gateway has answered first.
+        found = search(Some(router)).await?;
+    }
+    anyhow::ensure!(found.addr.ip() == router, "{} is not this node's router", found.addr);
     for &port in ports {
         let add = |lease| found.add_port(PortMappingProtocol::UDP, port, own, lease, NAME);
         let added = match add(LEASE).await {
@@ -202,7 +249,8 @@ async fn by_upnp(router: Ipv4Addr, own: SocketAddr, ports: &[u16]) -> anyhow::Re
             added => added,
         };
         if !matches!(added, Err(AddPortError::PortInUse)) {
-            return Ok(added.map(|()| (port, LEASE))?);
+            added?;
+            return Ok((mapped(port, found.get_external_ip().await.ok()), LEASE));
         }
     }
     anyhow::bail!("the ports {ports:?} are mapped to other hosts")
@@ -234,6 +282,8 @@ mod tests {
                 answer[4..8].copy_from_slice(&LEASE_OF_ROUTER.to_be_bytes());
                 answer[8..24].fill(0);
                 answer[44..60].copy_from_slice(&Ipv4Addr::new(198, 51, 100, 1).to_ipv6_mapped().octets());
+            } else if request[1] == 0 {
+                answer = vec![0, 0x80, 0, 0, 0, 0, 0, 9, 198, 51, 100, 1];
             } else {
                 let head = [0, answer[1], 0, 0, 0, 0, 0, 9];
                 answer = [&head[..], &request[4..8], &LEASE_OF_ROUTER.to_be_bytes()[..]].concat();
@@ -245,8 +295,9 @@ mod tests {
     #[test]
     fn the_port_that_was_granted_is_asked_for_first() {
         let nonce = [1, 16_384 + 2, u32::MAX];
-        assert_eq!(external_ports(None, 51820, nonce), [51820, 49153, 49154, 65535]);
-        assert_eq!(external_ports(Some(49154), 51820, nonce), [49154, 51820, 49153, 65535]);
+        assert_eq!(external_ports(None, Some(51820), nonce), [51820, 49153, 49154, 65535]);
+        assert_eq!(external_ports(Some(49154), Some(51820), nonce), [49154, 51820, 49153, 65535]);
+        assert_eq!(external_ports(None, None, nonce), [49153, 49154, 65535], "of a node that is no relay");
     }
 
     #[tokio::test]
@@ -258,8 +309,9 @@ mod tests {
             for _ in ["an agent", "the next one"] {
                 let key = KeyPair::at(&directory.path().join("key")).unwrap();
                 let port = NonZeroU16::new(51820).unwrap();
-                let granted = ask(router, Ipv4Addr::LOCALHOST, port, None, nonce(&key)).await;
-                assert_eq!(granted, Some((51820, LEASE_OF_ROUTER)), "version {version}");
+                let granted = ask(router, Ipv4Addr::LOCALHOST, port, &[51821], nonce(&key)).await;
+                let expected = MappedPort::new(51821, "198.51.100.1".parse().ok());
+                assert_eq!(granted, Some((expected, LEASE_OF_ROUTER)), "version {version}");
             }
             running.abort();
         }

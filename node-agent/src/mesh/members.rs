@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use litek8s_crds::{
-    Candidate, CandidateKind, Candidates, Endpoint, ExternalPeers, NatClass, PeerReports, Routes, names,
-    relays,
+    Candidate, CandidateKind, Candidates, Endpoint, ExternalPeers, NatClass, PathReport, PeerReports, Routes,
+    names, relays, trusts_lan,
 };
 use litek8s_plan::PeerKey;
-use litek8s_plan::mesh::{DEFAULT_PORT, External, Member, MeshNode};
+use litek8s_plan::mesh::{DEFAULT_PORT, External, Member, MeshNode, PathFacts};
 
 use crate::change::Change;
 
@@ -39,6 +39,10 @@ pub(crate) struct Seen {
     pub(crate) relay: bool,
     /// Whether an API server runs on it.
     pub(crate) server: bool,
+    /// Whether it accepts unencrypted pod traffic from its neighbours.
+    pub(crate) trusts_lan: bool,
+    /// The kinds of its paths; `None` for an agent of 0.3.0 or earlier.
+    pub(crate) paths: Option<PathReport>,
     /// Whether its condition `Ready` is true. It is not saved.
     pub(crate) ready: bool,
     /// The controller's route to each of its peers.
@@ -92,6 +96,8 @@ impl Seen {
         });
         let external_peers = external_peers.collect();
         Self {
+            trusts_lan: trusts_lan(node.labels()),
+            paths: PathReport::of(&said),
             said,
             name,
             uid,
@@ -118,8 +124,9 @@ fn only_ours(node: &Node) -> Node {
         Some(kept.map(|(name, text)| (name.clone(), text.clone())).collect())
     };
     let mut labels: Option<BTreeMap<String, String>> = ours(names::LABEL_RELAY, node.labels());
-    let server = node.labels().get_key_value(names::LABEL_CONTROL_PLANE);
-    labels.get_or_insert_default().extend(server.map(|(name, text)| (name.clone(), text.clone())));
+    let others = [names::LABEL_CONTROL_PLANE, names::LABEL_TRUSTED_LAN];
+    let others = others.into_iter().filter_map(|name| node.labels().get_key_value(name));
+    labels.get_or_insert_default().extend(others.map(|(name, text)| (name.clone(), text.clone())));
     let nat = condition(node, names::CONDITION_BEHIND_NAT).map(|found| NodeCondition {
         type_: found.type_.clone(),
         status: found.status.clone(),
@@ -190,6 +197,29 @@ impl Nodes {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Seen> {
         self.all.values()
+    }
+
+    pub(crate) fn names(&self, is_chosen: impl Fn(&Seen) -> bool) -> BTreeSet<String> {
+        self.iter().filter(|node| is_chosen(node)).map(|node| node.name.clone()).collect()
+    }
+
+    /// What matters for the choice of paths. Beside a kubelet, an agent neither routes plainly nor relays over TLS.
+    pub(crate) fn path_facts(&self, is_standalone: bool) -> PathFacts {
+        let mut facts = PathFacts::default();
+        facts.reports =
+            self.iter().filter_map(|node| Some((node.name.clone(), node.paths.clone()?))).collect();
+        facts.servers = self.names(|node| is_standalone && node.server);
+        facts.trusted = self.names(|node| is_standalone && node.trusts_lan);
+        facts
+    }
+
+    /// The pod networks of the nodes that are in the mesh.
+    pub(crate) fn mesh_networks(&self) -> Vec<IpNet> {
+        self.iter()
+            .filter(|node| node.member.is_some())
+            .flat_map(|node| &node.pod_cidrs)
+            .map(IpNet::trunc)
+            .collect()
     }
 
     /// All members except `but`. Nodes with an API server also get the addresses in `dialled` as candidates: this agent

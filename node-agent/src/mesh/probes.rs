@@ -1,4 +1,4 @@
-//! Sends probes through the tunnel, with one ICMP socket for each of the node's own addresses.
+//! Sends probes through the tunnel or a trusted LAN, with one ICMP socket for each interface and source address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,9 +18,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// The sender of an answer, and the number of the probe.
 pub(super) type Answer = (IpAddr, u64);
 
-/// The sockets, by source address, and the answers that they have received.
+/// The sockets, by interface and source address, and the answers that they have received.
 pub(super) struct Probes {
-    sockets: BTreeMap<IpAddr, (Arc<Echo>, AbortHandle)>,
+    sockets: BTreeMap<(String, IpAddr), (Arc<Echo>, AbortHandle)>,
     answers: (mpsc::Sender<Answer>, mpsc::Receiver<Answer>),
 }
 
@@ -29,9 +29,11 @@ impl Probes {
         Self { sockets: BTreeMap::new(), answers: mpsc::channel(ANSWERS) }
     }
 
-    /// Sends a probe. One that cannot be sent counts as lost, like any probe without an answer.
-    pub(super) fn ask(&mut self, from: IpAddr, to: IpAddr, number: u64, size: u32) {
-        let socket = match self.socket(from) {
+    /// Sends a probe through the tunnel, or unencrypted on the interface `lan`. One that cannot be sent counts as lost, like
+    /// any probe without an answer.
+    pub(super) fn ask(&mut self, lan: Option<&str>, from: IpAddr, to: IpAddr, number: u64, size: u32) {
+        let key = (lan.unwrap_or(DEVICE).to_owned(), from);
+        let socket = match self.socket(&key) {
             Ok(socket) => socket,
             Err(error) => {
                 tracing::debug!(%error, "cannot probe");
@@ -40,14 +42,18 @@ impl Probes {
         };
         if let Err(error) = socket.ask(to, number, usize::try_from(size).unwrap_or(usize::MAX)) {
             tracing::debug!(%error, %to, "a probe was not sent");
+            // The interface may have been replaced by another with the same name.
+            if let Some((_, task)) = lan.and_then(|_| self.sockets.remove(&key)) {
+                task.abort();
+            }
         }
     }
 
-    fn socket(&mut self, from: IpAddr) -> Result<Arc<Echo>, KernelError> {
-        if let Some((socket, _)) = self.sockets.get(&from) {
+    fn socket(&mut self, key: &(String, IpAddr)) -> Result<Arc<Echo>, KernelError> {
+        if let Some((socket, _)) = self.sockets.get(key) {
             return Ok(socket.clone());
         }
-        let socket = Arc::new(Echo::open(&Netns::current()?, DEVICE, from)?);
+        let socket = Arc::new(Echo::open(&Netns::current()?, &key.0, key.1)?);
         let (hears, answers) = (socket.clone(), self.answers.0.clone());
         let task = tokio::spawn(async move {
             loop {
@@ -61,7 +67,7 @@ impl Probes {
                 }
             }
         });
-        self.sockets.insert(from, (socket.clone(), task.abort_handle()));
+        self.sockets.insert(key.clone(), (socket.clone(), task.abort_handle()));
         Ok(socket)
     }
 

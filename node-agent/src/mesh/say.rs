@@ -90,10 +90,9 @@ impl Says {
         );
     }
 
-    /// Reports the peers whose path is too small for IPv6. Returns whether the report has changed.
-    pub(crate) fn low_mtu(&mut self, peers: &[&str]) -> bool {
+    /// Reports the peers whose path is too small for IPv6.
+    pub(crate) fn low_mtu(&mut self, peers: &[&str]) {
         let type_ = names::CONDITION_LOW_PATH_MTU;
-        let before = self.conditions.remove(type_);
         if peers.is_empty() {
             let message = "no path is known to be too small for IPv6".to_owned();
             self.set(type_, ConditionStatus::False, "NoLowPathMTU", message);
@@ -105,7 +104,6 @@ impl Says {
             );
             self.set(type_, ConditionStatus::True, "BelowIPv6Minimum", message);
         }
-        before.as_ref() != self.conditions.get(type_)
     }
 
     /// The annotations that are not the `written` ones, or not those of the `observed` Node.
@@ -134,7 +132,7 @@ fn list(peers: &[impl Borrow<str>]) -> String {
 pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Receiver<Says>) {
     let nodes = Api::<Node>::all(session.kube());
     let (mut written, mut node) = (Says::default(), client.node());
-    let mut failing = false;
+    let (mut failing, mut was_refused) = (false, false);
     loop {
         let wanted = says.borrow_and_update().clone();
         if wanted.forgotten != written.forgotten {
@@ -146,7 +144,7 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
             Ok(Ok(())) => {
                 report(client, &written, &wanted);
                 written = wanted;
-                failing = false;
+                (failing, was_refused) = (false, false);
                 let diverged = async {
                     drop(node.wait_for(|node| !written.outdated(&written, node.as_deref()).is_empty()).await);
                     tokio::time::sleep(RESYNC_DELAY).await;
@@ -175,12 +173,19 @@ pub(crate) async fn keep(client: &Client, session: &Session, mut says: watch::Re
             }
             failed => {
                 written.annotations.clear();
+                let is_refused = matches!(&failed, Ok(Err(kube::Error::Api(status))) if status.code == 422);
                 let error = match failed {
                     Ok(Err(error)) => error.to_string(),
                     _ => "no answer in time".to_owned(),
                 };
                 // At startup the Node object may not be registered yet.
-                if !std::mem::replace(&mut failing, true) {
+                if is_refused && !std::mem::replace(&mut was_refused, true) {
+                    tracing::warn!(
+                        error,
+                        retry = true,
+                        "failed to publish how this node is reached, retrying"
+                    );
+                } else if !std::mem::replace(&mut failing, true) {
                     tracing::debug!(error, "cannot say yet how this node is reached");
                 }
                 tokio::time::sleep(RETRY).await;

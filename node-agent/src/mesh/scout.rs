@@ -2,7 +2,7 @@
 //! questions of other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use litek8s_crds::NatClass;
@@ -50,6 +50,8 @@ pub(super) enum Found {
     Mapped(String, u16, SocketAddr),
     /// A packet of this peer's hole punching has arrived at this local port.
     Hit(String, u16),
+    /// This peer has answered at this endpoint.
+    Answered(String, SocketAddr),
 }
 
 pub(super) struct Scout {
@@ -84,11 +86,13 @@ enum Purpose {
     Filtering,
     /// An attempt at hole punching with this peer, from this local port.
     Attempt(String, u16),
+    /// Whether this peer can be reached at the endpoint that is asked.
+    Path(String),
 }
 
 impl Question {
-    fn is_for_attempt(&self) -> bool {
-        matches!(self.purpose, Purpose::Attempt(..))
+    fn outlasts_round(&self) -> bool {
+        matches!(self.purpose, Purpose::Attempt(..) | Purpose::Path(_))
     }
 }
 
@@ -168,10 +172,10 @@ impl Scout {
         }
     }
 
-    /// Waits for the next message to this node.
-    pub(super) async fn receive(&self) -> Datagram {
+    /// Waits for the next message to this node, and returns it with the IPv4 address that it was sent to.
+    pub(super) async fn receive(&self) -> (Datagram, Option<Ipv4Addr>) {
         loop {
-            match self.datagrams.receive().await {
+            match self.datagrams.receive_with_destination().await {
                 Ok(datagram) => return datagram,
                 Err(error) => {
                     tracing::debug!(%error, "failed to receive NAT discovery replies");
@@ -182,18 +186,18 @@ impl Scout {
     }
 
     /// Processes a message: answers a question, or returns what an answer has shown.
-    pub(super) fn hear(&mut self, datagram: &Datagram) -> Option<Found> {
+    pub(super) fn hear(&mut self, (datagram, own): &(Datagram, Option<Ipv4Addr>)) -> Option<Found> {
         let of = claimed_sender(&datagram.payload)?;
         let (name, _, seal) = self.members.get(&of)?;
         match seal.read(&datagram.payload)? {
             Message::Ask(number) => {
                 let answer = seal.write(self.own, Message::Seen(number, datagram.from));
-                self.send(datagram.port, datagram.from, None, &answer);
+                self.answer(*own, datagram.port, datagram.from, &answer);
                 None
             }
             Message::AskFromElsewhere(number) => {
                 let answer = seal.write(self.own, Message::Seen(number, datagram.from));
-                self.send(datagram.port ^ ELSEWHERE, datagram.from, None, &answer);
+                self.answer(*own, datagram.port ^ ELSEWHERE, datagram.from, &answer);
                 None
             }
             Message::Call => Some(Found::Hit(name.clone(), datagram.port)),
@@ -202,6 +206,10 @@ impl Scout {
                 self.hops = self.hops.max(datagram.hops.unwrap_or_default());
                 match question.purpose {
                     Purpose::Attempt(peer, port) => return Some(Found::Mapped(peer, port, at)),
+                    Purpose::Path(peer) => {
+                        let is_from_there = *name == peer && datagram.from == question.asked;
+                        return is_from_there.then_some(Found::Answered(peer, question.asked));
+                    }
                     Purpose::Filtering => self.round.open = true,
                     Purpose::Mapping => {
                         self.round.seen.insert(question.asked, at);
@@ -230,6 +238,20 @@ impl Scout {
     fn send(&self, port: u16, to: SocketAddr, hops: Option<u8>, bytes: &[u8]) {
         if let Err(error) = self.datagrams.send(port, to, hops, bytes) {
             tracing::debug!(%error, %to, "a datagram was not sent");
+        }
+    }
+
+    /// Answers from the address that was asked, because the other end's NAT would drop an answer from any other.
+    fn answer(&self, own: Option<Ipv4Addr>, port: u16, to: SocketAddr, bytes: &[u8]) {
+        if let Err(error) = self.datagrams.send_from(own, port, to, None, bytes) {
+            tracing::debug!(%error, %to, "an answer was not sent");
+        }
+    }
+
+    /// Asks whether a peer can be reached at an endpoint, without touching its WireGuard session.
+    pub(super) fn ask_at(&mut self, key: PeerKey, at: SocketAddr) {
+        if let Some((name, ..)) = self.members.get(&sender(key)) {
+            self.ask(key, self.port, at, Purpose::Path(name.clone()));
         }
     }
 
@@ -278,7 +300,7 @@ impl Scout {
     /// Discards the current round and begins another one, because this node's address or its router's has changed.
     pub(super) fn restart(&mut self) {
         (self.round, self.steady) = (Round { next: Some(Instant::now()), ..Round::default() }, 0);
-        self.questions.retain(|_, question| question.is_for_attempt());
+        self.questions.retain(|_, question| question.outlasts_round());
     }
 
     /// When to call [`look`](Self::look) next.
@@ -319,7 +341,7 @@ impl Scout {
         } else if due {
             self.round =
                 Round { ends: Some(now + (2 * rtt).clamp(PATIENCE, LATEST)), ipv6, ..Round::default() };
-            self.questions.retain(|_, question| question.is_for_attempt());
+            self.questions.retain(|_, question| question.outlasts_round());
             for (key, at) in asked(others, self.first) {
                 for to in [*at, SocketAddr::new(at.ip(), at.port() ^ OTHER)] {
                     self.ask(*key, self.port, to, Purpose::Mapping);

@@ -9,6 +9,7 @@ mod device;
 mod offload;
 mod process;
 mod protocol;
+mod sources;
 mod tun;
 mod udp;
 

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
-use litek8s_crds::{Candidate, CandidateKind, Endpoint, NatClass};
+use litek8s_crds::{Candidate, CandidateKind, Endpoint, NatClass, PathKind, PathReport};
 use litek8s_plan::PeerKey;
 use litek8s_plan::mesh::{
-    Member, MeshNode, MeshTask, Missing, Navigator, Own, Rewritten, Surroundings, diff,
+    Lane, Member, MeshNode, MeshOp, MeshTask, Missing, Navigator, Own, PathFacts, PathTask, Rewritten,
+    Surroundings, diff,
 };
 
 use crate::wireguard::Device;
@@ -21,6 +22,8 @@ pub(crate) enum Act {
     Discover { peer: usize, port: u16 },
     Open { from: u16, to: SocketAddrV4 },
     Spray { from: u16, to: SocketAddrV4, count: u16 },
+    Ask { to: SocketAddrV4 },
+    LanProbe { to: IpAddr, number: u64 },
     Say(&'static str, String),
 }
 
@@ -64,6 +67,14 @@ fn v4(address: SocketAddr) -> SocketAddrV4 {
     }
 }
 
+pub(crate) fn path_reports(nodes: &[Annotations]) -> BTreeMap<String, PathReport> {
+    nodes
+        .iter()
+        .enumerate()
+        .filter_map(|(id, node)| Some((name(id), node.get("paths").parse().ok()?)))
+        .collect()
+}
+
 /// Creates a navigator that starts with what the own Node last reported.
 fn begin(own: Own, epoch: u64, said: &Annotations, punched: Rewritten) -> Navigator {
     let known = said.get("peers").parse().unwrap_or_default();
@@ -79,6 +90,7 @@ impl Agent {
         let around = Surroundings {
             inner: ["10.42.0.0/16".parse().unwrap()].into(),
             own: [lan.into()].into(),
+            node_ips: [lan.into()].into(),
             links: if public { BTreeSet::new() } else { ["192.168.1.0/24".parse().unwrap()].into() },
             ..Surroundings::default()
         };
@@ -149,7 +161,35 @@ impl Agent {
             .set_relays((0..nodes.len()).filter(|id| nodes[*id].get("relay") == "true").map(name).collect());
         self.navigator
             .set_ready((0..nodes.len()).filter(|id| nodes[*id].get("ready") != "false").map(name).collect());
+        let marked = |kind| (0..nodes.len()).filter(|id| nodes[*id].get(kind) == "true").map(name).collect();
+        let mut facts = PathFacts::default();
+        (facts.reports, facts.servers, facts.trusted) =
+            (path_reports(nodes), marked("server"), marked("trusted"));
+        self.navigator.set_path_facts(facts);
         self.navigator.set_members(now, members, said("routes"), &said("standby"));
+    }
+
+    /// The kind of the direct path to another node, as the agent reports it.
+    pub(crate) fn kind(&self, peer: usize) -> Option<PathKind> {
+        Some(self.navigator.path_details().get(&name(peer))?.kind)
+    }
+
+    pub(crate) fn lane(&self, peer: usize) -> Option<Lane> {
+        self.navigator.lanes().find(|lane| lane.pods == cidr(peer))
+    }
+
+    /// The servers to which the agent wants a TLS connection.
+    pub(crate) fn tls_servers(&self) -> Vec<usize> {
+        self.navigator.tls_servers().iter().map(|server| id(server)).collect()
+    }
+
+    pub(crate) fn set_tls_link(&mut self, now: u64, link: Option<(usize, SocketAddrV4)>) {
+        self.navigator.set_tls_link(now, link.map(|(server, at)| (name(server), at.into())));
+    }
+
+    /// Reports that a peer has answered a question outside the tunnel.
+    pub(crate) fn answered_outside(&mut self, peer: usize, at: SocketAddrV4) {
+        self.navigator.answered_outside(&name(peer), at.into());
     }
 
     /// Whether the agent thinks that it reaches the pods of another node.
@@ -197,7 +237,17 @@ impl Agent {
         let mut acts = Vec::new();
         if self.navigator.wake(now).is_some_and(|wake| wake <= now) {
             let tasks = self.navigator.poll(now, &self.device.observed());
-            acts = self.carry_out(now, tasks);
+            for task in self.navigator.take_path_tasks() {
+                match task {
+                    PathTask::Ask(_, to) => acts.push(Act::Ask { to: v4(to) }),
+                    PathTask::Move(key, endpoint) => {
+                        self.device.apply(&MeshOp::SetEndpoint { key, endpoint })
+                    }
+                    PathTask::LanProbe { to, number, .. } => acts.push(Act::LanProbe { to, number }),
+                    unknown => panic!("{unknown:?}"),
+                }
+            }
+            acts.extend(self.carry_out(now, tasks));
         }
         self.settle();
         acts.extend(self.say());
@@ -242,6 +292,7 @@ impl Agent {
             ("nat", self.class.reason().to_owned()),
             ("peers", self.navigator.reports().to_string()),
             ("punch", self.navigator.punches().to_string()),
+            ("paths", PathReport::new(PORT, None, self.navigator.path_details()).to_string()),
         ];
         if !self.navigator.is_listed() {
             return Vec::new();

@@ -2,6 +2,8 @@
 
 #[path = "invariants/agreement.rs"]
 pub(crate) mod agreement;
+#[path = "invariants/best.rs"]
+pub(crate) mod best;
 #[path = "invariants/flapping.rs"]
 pub(crate) mod flapping;
 #[path = "invariants/loops.rs"]

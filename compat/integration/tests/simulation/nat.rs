@@ -24,6 +24,8 @@ pub(crate) struct Rules {
 pub(crate) struct Router {
     pub(crate) public: Ipv4Addr,
     pub(crate) rules: Rules,
+    /// Whether packets from inside to a mapped port of the public address are looped back.
+    pub(crate) hairpins: bool,
     entries: BTreeMap<u64, Entry>,
     /// The conntrack entry for the addresses of a packet, in either direction.
     by_ends: BTreeMap<Ends, u64>,
@@ -48,7 +50,7 @@ struct Entry {
 impl Router {
     pub(crate) fn new(public: Ipv4Addr, rules: Rules) -> Self {
         let (entries, by_ends, newest) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { public, rules, entries, by_ends, newest, count: 0, swept: 0 }
+        Self { public, rules, hairpins: false, entries, by_ends, newest, count: 0, swept: 0 }
     }
 
     fn expire(&mut self, now: u64) {
@@ -102,6 +104,11 @@ impl Router {
                 return seen;
             }
         }
+    }
+
+    /// The destination of a packet from inside to the router's public address.
+    pub(crate) fn loop_back(&self, to: SocketAddrV4) -> Option<SocketAddrV4> {
+        self.entries.values().find(|entry| self.hairpins && entry.reply.1 == to).map(|entry| entry.origin.0)
     }
 
     /// Forwards a packet from outside, and returns its new destination.

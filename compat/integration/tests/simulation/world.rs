@@ -1,12 +1,15 @@
 //! The simulated world: time, packets, the API, and the controller that decides on routes.
 
+#[path = "world/other_paths.rs"]
+mod other_paths;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
-use litek8s_controllers::mesh::{NodeFact, decide};
+use litek8s_controllers::mesh::{NodeFact, decide_by_cost};
 use litek8s_crds::{NatClass, Routes};
 
-use crate::agent::{Act, Agent, PORT, cidr, key, name, pod};
+use crate::agent::{Act, Agent, PORT, cidr, key, name, path_reports, pod};
 use crate::nat::{Router, Rules};
 use crate::random::Random;
 use crate::wireguard::Message;
@@ -56,6 +59,9 @@ enum Body {
     WireGuard(Message),
     /// An opener whose TTL expires on the way, or a packet of a spray.
     Small,
+    /// A question outside the tunnel, and its answer.
+    Ask,
+    Answer,
 }
 
 impl Body {
@@ -66,7 +72,7 @@ impl Body {
             Self::WireGuard(Message::Data(_, inner)) => 60 + inner.as_ref().map_or(0, |inner| inner.size),
             Self::WireGuard(Message::Initiation(_)) => 176,
             Self::WireGuard(Message::Response(_)) => 120,
-            Self::Small => 102,
+            Self::Small | Self::Ask | Self::Answer => 102,
         }
     }
 }
@@ -89,6 +95,13 @@ enum Event {
         port: u16,
         at: SocketAddrV4,
     },
+    /// A message of WireGuard arrives through a TLS connection.
+    Tunnelled {
+        from: usize,
+        to: usize,
+        seen: SocketAddrV4,
+        message: Message,
+    },
     Decide,
 }
 
@@ -102,6 +115,10 @@ pub(crate) enum Fault {
     Large,
     /// An MTU black hole: packets above 1350 bytes are lost without an ICMP error.
     Hole,
+    /// Packets between the nodes' LAN addresses are lost, and those through their router are not.
+    Lan,
+    /// Unencrypted packets with the addresses of pods are lost.
+    Plain,
 }
 
 /// How a node falls silent. It also loses the API.
@@ -126,6 +143,11 @@ pub(crate) struct Line {
     pub(crate) reconnects: u64,
     /// The bytes that the mesh has sent over it, without the pods' traffic.
     pub(crate) overhead: u64,
+    /// Whether it carries only TCP.
+    pub(crate) blocks_udp: bool,
+    /// The server to which the node has a TLS connection, and when the latest message through one arrives.
+    tls: Option<usize>,
+    tunnelled: u64,
     /// When the latest write and the latest watch event arrive. TCP keeps their order.
     written: u64,
     watched: u64,
@@ -285,8 +307,12 @@ impl World {
             for act in self.agents[id].step(self.now) {
                 self.act(id, act);
             }
+            self.follow_tls(id);
             if (self.now + 50 * id as u64).is_multiple_of(TRAFFIC) {
                 for peer in (0..self.agents.len()).filter(|peer| *peer != id) {
+                    if self.route_plainly(id, peer) {
+                        continue;
+                    }
                     let inner =
                         Inner { passed: vec![id], ..Inner::new(pod(id), pod(peer), 200, Payload::Traffic) };
                     self.agents[id].device.send(self.now, inner);
@@ -300,6 +326,10 @@ impl World {
     /// Sends the packets that the WireGuard device has produced.
     fn flush(&mut self, id: usize) {
         for (to, message) in std::mem::take(&mut self.agents[id].device.out) {
+            if to.ip().is_loopback() {
+                self.tunnel(id, to, message);
+                continue;
+            }
             let from = self.agents[id].port(to);
             self.emit(id, from, to, Body::WireGuard(message), false);
         }
@@ -308,7 +338,8 @@ impl World {
     fn act(&mut self, id: usize, act: Act) {
         match act {
             Act::Say(kind, text) => {
-                let delay = 10 + self.random.below(40);
+                // The paths are written in one request with the annotation before them.
+                let delay = if kind == "paths" { 10 } else { 10 + self.random.below(40) };
                 let line = &mut self.lines[id];
                 line.written = line.written.max(self.now.max(line.reconnects) + line.delay / 2 + delay);
                 let delay = line.written - self.now;
@@ -318,6 +349,8 @@ impl World {
                 let at = self.discover(id, port);
                 self.at(self.lines[id].delay, Event::Mapped { id, peer, port, at });
             }
+            Act::Ask { to } => self.emit(id, self.agents[id].port(to), to, Body::Ask, false),
+            Act::LanProbe { to, number } => self.probe_lan(id, to, number),
             Act::Open { from, to } => self.emit(id, from, to, Body::Small, true),
             Act::Spray { from, to, count } => {
                 for _ in 0..count {
@@ -344,11 +377,11 @@ impl World {
             _ => source,
         };
         let here = self.site[id].is_some_and(|site| self.routers[site].public == *to.ip());
-        if short || here {
+        if short || !lan && !here && self.lines[id].blocks_udp {
             return;
         }
         let mut delay = 1;
-        if !lan {
+        if !lan && !here {
             let public =
                 |id: usize| self.site[id].map_or(self.addresses[id], |site| self.routers[site].public);
             let receiver = (0..self.agents.len()).find(|id| public(*id) == *to.ip());
@@ -362,6 +395,7 @@ impl World {
     fn event(&mut self, event: Event) {
         match event {
             Event::Packet { from, seen, to, body } => self.packet(from, seen, to, body),
+            Event::Tunnelled { from, to, seen, message } => self.receive(from, to, seen, message),
             Event::Mapped { id, peer, port, at } => self.agents[id].mapped(peer, port, at),
             Event::Watched(id, nodes) => self.agents[id].read(self.now, &nodes),
             Event::Notify(id) if self.now < self.lines[id].reconnects => {
@@ -381,7 +415,8 @@ impl World {
                     self.note(id, &text);
                 }
                 self.nodes[id].0.insert(kind, text);
-                self.writes += 1;
+                // An agent writes it in one request with its other annotations.
+                self.writes += u64::from(kind != "paths");
                 for agent in 0..self.agents.len() {
                     // A notification that is already on its way will deliver this change too.
                     if !std::mem::replace(&mut self.told[agent], true) {
@@ -420,7 +455,7 @@ impl World {
             ..NodeFact::default()
         };
         let facts: Vec<NodeFact> = self.nodes.iter().enumerate().map(fact).collect();
-        let decision = decide(&facts);
+        let decision = decide_by_cost(&facts, &path_reports(&self.nodes));
         for id in 0..self.nodes.len() {
             // The controller writes both annotations in one request, so they have the same delay.
             let delay = 5 + self.random.below(20);
@@ -440,7 +475,12 @@ impl World {
             return (0..self.agents.len()).find(near).map(|id| (id, to.port()));
         }
         if let Some(site) = self.routers.iter().position(|router| router.public == *to.ip()) {
-            let inside = self.routers[site].inward(self.now, seen, to)?;
+            let router = &mut self.routers[site];
+            let inside = if self.site[from] == Some(site) {
+                router.loop_back(to)
+            } else {
+                router.inward(self.now, seen, to)
+            }?;
             let id = (0..self.agents.len())
                 .find(|id| self.site[*id] == Some(site) && self.addresses[*id] == *inside.ip())?;
             return Some((id, inside.port()));
@@ -465,29 +505,35 @@ impl World {
         let fault = self.faults.get(&(from, id)).copied();
         let size = match &body {
             Body::WireGuard(Message::Data(_, Some(inner))) => inner.size,
-            Body::WireGuard(_) | Body::Small => 0,
+            Body::WireGuard(_) | Body::Small | Body::Ask | Body::Answer => 0,
         };
         let lost = match fault {
-            None => false,
+            None | Some(Fault::Plain) => false,
+            Some(Fault::Lan) => to.ip().is_private(),
             Some(Fault::Cut) => true,
             Some(Fault::Loss(percent)) => self.random.chance(percent),
             Some(Fault::Large) => size > 1000,
             Some(Fault::Hole) => size > 1350,
         };
-        if lost || self.now < self.starts[id] {
+        let is_blocked = self.lines[id].blocks_udp && self.site[from] != self.site[id];
+        if lost || is_blocked || self.now < self.starts[id] {
             return;
         }
         match body {
             Body::Small => self.agents[id].hit(self.now, from, port),
-            Body::WireGuard(message) => {
-                let own = port == PORT || self.agents[id].port(seen) == port;
-                if !own {
-                    return;
-                }
-                if let Some(inner) = self.agents[id].device.receive(self.now, key(from), seen, message) {
-                    self.inner(id, inner);
-                }
+            Body::Ask => self.emit(id, port, seen, Body::Answer, false),
+            Body::Answer => self.agents[id].answered_outside(from, seen),
+            Body::WireGuard(message) if port == PORT || self.agents[id].port(seen) == port => {
+                self.receive(from, id, seen, message);
             }
+            Body::WireGuard(_) => {}
+        }
+        self.flush(id);
+    }
+
+    fn receive(&mut self, from: usize, id: usize, seen: SocketAddrV4, message: Message) {
+        if let Some(inner) = self.agents[id].device.receive(self.now, key(from), seen, message) {
+            self.inner(id, inner);
         }
         self.flush(id);
     }

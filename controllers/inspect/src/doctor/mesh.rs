@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use litek8s_controllers_core::internal::few;
+use litek8s_crds::PathKind;
 
 use crate::finding::{Area, Finding, Severity};
 use crate::links::{self, Pair, State};
 use crate::node_state::NodeStates;
+use crate::path_kinds::{Kind, kind};
 use crate::paths::{Member, Mesh, Path};
 
 /// The state of the mesh. Pairs count only nodes that are in the mesh.
@@ -57,6 +59,15 @@ impl MeshDiagnosis {
                 }
                 State::Unknown => diagnosis.unknown += 1,
             }
+            if let Some(Kind { kind, why, .. }) =
+                kind(from, to).filter(|kind| kind.is_fallback && state == State::Direct)
+            {
+                pairs.fallbacks.entry((kind, why)).or_default().push(format!(
+                    "{} and {}",
+                    from.name(),
+                    to.name()
+                ));
+            }
             let Some(path) = paths.first().filter(|_| are_ready) else { continue };
             for (one, other) in [(from, to), (to, from)].into_iter().filter(|_| path.broken) {
                 let peers = diagnosis.unreachable.entry(one.name().to_owned()).or_default();
@@ -91,6 +102,8 @@ struct Pairs {
     failed: BTreeMap<String, (Vec<String>, BTreeSet<String>)>,
     /// For each relay that is lost: the pairs that have no path without it.
     lost: BTreeMap<String, Vec<String>>,
+    /// The pairs that work, but on a slower kind of path than they could: by that kind and its reason.
+    fallbacks: BTreeMap<(PathKind, String), Vec<String>>,
     unproven: Vec<String>,
 }
 
@@ -144,6 +157,18 @@ impl Pairs {
             found.push(
                 Finding::new(Severity::Error, Area::Relays, "the mesh", "RelayLost", message)
                     .caused_by(&relay),
+            );
+        }
+        for ((kind, why), pairs) in self.fallbacks {
+            let (reason, way) = if kind == PathKind::Tls {
+                ("PathOverTLS", "is relayed over TLS")
+            } else {
+                ("NotRouted", "uses WireGuard on a trusted LAN")
+            };
+            let (cause, cure) = why.split_once("; ").unwrap_or((&why, ""));
+            let message = format!("traffic between {} {way}: {cause}", few(&pairs));
+            found.push(
+                Finding::new(Severity::Warning, Area::Mesh, "the mesh", reason, message).with_cure(cure),
             );
         }
         if !self.unproven.is_empty() {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{
-    CandidateKind, Candidates, Endpoint, ExternalPeers, ExternalSessions, MeshPeer, NatClass, names, relays,
+    Candidate, CandidateKind, Candidates, Endpoint, ExternalPeers, ExternalSessions, MeshPeer, NatClass,
+    PathReport, names, relays,
 };
 
 use crate::runtime::Verdict;
@@ -30,6 +31,8 @@ enum Exposure {
     Announced,
     Public,
     BehindNat,
+    /// No node outside has confirmed it.
+    StatedByRouter,
     Private,
 }
 
@@ -46,27 +49,31 @@ impl Relay {
         let nat = condition(names::CONDITION_BEHIND_NAT).and_then(|found| found.reason.as_deref());
         let is_open = matches!(nat.map(NatClass::of_reason), None | Some(NatClass::Open | NatClass::Unknown));
         let candidates: Candidates = annotation(names::ANNOTATION_WIREGUARD_ENDPOINT).parse().ok()?;
-        let ranked = candidates.iter().map(|candidate| {
-            let Endpoint::Address(at) = candidate.endpoint else {
-                return ((Exposure::Name, false, false), candidate);
+        let mapped = PathReport::of(node).and_then(|report| report.mapped);
+        let lasting_port = mapped.map(|mapped| mapped.port).or(candidates.port());
+        let ranked = candidates.iter().map(|Candidate { kind, endpoint }| {
+            let Endpoint::Address(at) = endpoint else {
+                return ((Exposure::Name, false, false), endpoint.clone());
             };
-            let exposure = match candidate.kind {
+            let exposure = match kind {
                 CandidateKind::Announced => Exposure::Announced,
                 CandidateKind::External if is_open => Exposure::Public,
                 CandidateKind::External => Exposure::BehindNat,
                 CandidateKind::Lan | CandidateKind::Learned | CandidateKind::Dialled => Exposure::Private,
             };
             // Not every network that a device visits has IPv6, and a port that a NAT has chosen does not last.
-            ((exposure, at.is_ipv6(), Some(at.port()) != candidates.port()), candidate)
+            ((exposure, at.is_ipv6(), Some(at.port()) != lasting_port), endpoint.clone())
         });
-        let ((exposure, ..), best) = ranked.min()?;
+        let stated = mapped.and_then(|mapped| Some(Endpoint::Address((mapped.address?, mapped.port).into())));
+        let stated = stated.map(|endpoint| ((Exposure::StatedByRouter, false, false), endpoint));
+        let ((exposure, ..), endpoint) = ranked.chain(stated).min()?;
         let name = node.name_any();
         let broken = condition("NetworkUnavailable").filter(|found| found.status == "True");
         let broken =
             broken.map(|found| format!("Node {name}: {}", found.message.as_deref().unwrap_or_default()));
         Some(Self {
             key: node.annotations().get(names::ANNOTATION_WIREGUARD_PUBLIC_KEY)?.clone(),
-            endpoint: best.endpoint.clone(),
+            endpoint,
             exposure,
             fault: Outage::of_node(node).map(|outage| outage.describe(&name)).or(broken),
             listed: annotation(names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS).parse().unwrap_or_default(),

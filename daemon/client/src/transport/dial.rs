@@ -1,11 +1,13 @@
 //! Opens one connection: TCP with keepalive, the proxy's tunnel, TLS, and the handshake of HTTP.
 
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::future::{Either, select};
 use http::Uri;
 use hyper::client::conn::{http1, http2};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -33,6 +35,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a caller that has no other server, and so waits for a busy one.
 pub(super) const LONG_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a direct connection may take before the fallback proxy is tried too.
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 /// How long a command waits for a server to say why it has refused the client's certificate.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The idle time before the first keepalive probe, and the interval of further ones.
@@ -69,6 +73,8 @@ pub(super) enum Sender {
 pub(super) struct Dialer {
     server: Uri,
     proxy: Option<Intercept>,
+    /// The environment's proxy, if the configuration has none. It may be meant only for image pulls, so it is not preferred.
+    fallback: Option<Intercept>,
     /// `None` for an `http://` server.
     tls: Option<(rustls::ClientConfig, ServerName<'static>)>,
     /// A pod's CA, which is read for each connection because it may be rotated.
@@ -117,6 +123,7 @@ impl Dialer {
         };
         Ok(Self {
             proxy: config.proxy_url.as_ref().map(|url| proxy::parse(url, &server)).transpose()?,
+            fallback: proxy::fallback(&server, |name| std::env::var(name).ok()),
             tls,
             ca_file: config.root_cert_file.clone().filter(|_| !config.accept_invalid_certs),
             handshake_timeout,
@@ -225,15 +232,42 @@ impl Dialer {
             Purpose::Requests => USER_TIMEOUT,
             Purpose::Exclusive | Purpose::Upgrade => UPGRADE_USER_TIMEOUT,
         }));
-        let Some(proxy) = &self.proxy else {
-            return Ok(connector.oneshot(self.server.clone()).await?.into_inner());
-        };
+        let direct = async { anyhow::Ok(connector.clone().oneshot(self.server.clone()).await?.into_inner()) };
+        match (&self.proxy, &self.fallback) {
+            (Some(proxy), _) => self.tunnel(proxy, connector.clone()).await,
+            (None, Some(proxy)) => with_fallback(direct, self.tunnel(proxy, connector.clone())).await,
+            (None, None) => direct.await,
+        }
+    }
+
+    async fn tunnel(&self, proxy: &Intercept, connector: HttpConnector) -> anyhow::Result<TcpStream> {
         let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
         if let Some(credentials) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(credentials.clone());
         }
         Ok(tunnel.oneshot(self.server.clone()).await?.into_inner())
     }
+}
+
+/// The first connection that succeeds. The one through the proxy starts [`FALLBACK_DELAY`] later.
+async fn with_fallback<T>(
+    direct: impl Future<Output = anyhow::Result<T>>,
+    proxied: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let proxied = async {
+        tokio::time::sleep(FALLBACK_DELAY).await;
+        proxied.await
+    };
+    let (direct, proxied) = match select(pin!(direct), pin!(proxied)).await {
+        Either::Left((Ok(stream), _)) | Either::Right((Ok(stream), _)) => return Ok(stream),
+        Either::Left((Err(error), proxied)) => (Err(error), proxied.await),
+        Either::Right((Err(error), direct)) => (direct.await, Err(error)),
+    };
+    direct.or_else(|error| {
+        proxied.map_err(|other| {
+            error.context(format!("HTTPS_PROXY failed ({other:#}), and so did a direct connection"))
+        })
+    })
 }
 
 // The tasks below end with their connection, and its requests get the error.
@@ -252,4 +286,31 @@ async fn handshake_http2(io: Box<dyn Io>) -> anyhow::Result<Sender> {
     let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
     tokio::spawn(connection);
     Ok(Sender::Http2(sender))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each way takes this many milliseconds, and then works or fails. Returns the result, and how long it took.
+    async fn race(direct: (u64, bool), proxied: (u64, bool)) -> (String, u128) {
+        let way = async |name: &'static str, (millis, works): (u64, bool)| {
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            anyhow::ensure!(works, "no {name}");
+            Ok(name.to_owned())
+        };
+        let begun = Instant::now();
+        let result = with_fallback(way("direct", direct), way("proxy", proxied)).await;
+        (result.unwrap_or_else(|error| format!("{error:#}")), begun.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_proxy_is_used_only_where_a_direct_connection_fails_or_hangs() {
+        assert_eq!(race((100, true), (1, true)).await, ("direct".to_owned(), 100));
+        assert_eq!(race((900, true), (1, false)).await, ("direct".to_owned(), 900));
+        assert_eq!(race((4000, false), (50, true)).await, ("proxy".to_owned(), 350));
+        assert_eq!(race((1, false), (50, true)).await, ("proxy".to_owned(), 350));
+        let (error, _) = race((1, false), (50, false)).await;
+        assert!(error.contains("no proxy") && error.ends_with("no direct"), "{error}");
+    }
 }

@@ -49,6 +49,11 @@ pub(super) fn select(
     url.parse().map(Some).context("HTTPS_PROXY is not a valid URL")
 }
 
+/// The environment's proxy for `server`, unless it is unusable.
+pub(super) fn fallback(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Intercept> {
+    parse(&select(server, None, variable).ok()??, server).ok()
+}
+
 /// The address and the credentials in a proxy's URL.
 pub(super) fn parse(url: &Uri, server: &Uri) -> anyhow::Result<Intercept> {
     let scheme = url.scheme_str().unwrap_or("http");

@@ -1,10 +1,12 @@
-// All pairs of the mesh. The API lists only those that are not direct.
+// All pairs of the mesh. The API lists those that are not direct, and the direct ones whose kind it knows.
 
 import { byName } from "../format.js";
 
 /** @param {Cluster} cluster @returns {Link[]} */
-export function allPairs({ nodes, links }) {
-  const listed = new Map(links.map((link) => [`${link.a} ${link.b}`, link]));
+export function allPairs({ nodes, links, paths }) {
+  /** @type {Link[]} */
+  const direct = paths.map((path) => ({ ...path, state: "direct", via: [] }));
+  const listed = new Map([...direct, ...links].map((link) => [`${link.a} ${link.b}`, link]));
   const names = nodes.filter((node) => node.inMesh).map((node) => node.name);
   return names.flatMap((a, index) =>
     names.slice(index + 1).map((b) => listed.get(`${a} ${b}`) ?? { a, b, state: "direct", via: [], why: "" }),

@@ -112,7 +112,7 @@ export function nodePanel(node, cluster, pairs, metrics) {
       "tr",
       { key: peer, title: pair.why },
       h("td", {}, nodeLink(peer)),
-      h("td", {}, pill(TONES[pair.state], describe(pair, name))),
+      h("td", {}, pill(TONES[pair.state], describe(pair, name)), pair.label && h("div.muted", {}, pair.label)),
       h("td.number", {}, time !== undefined && roundTrip(time)),
       h("td.number", {}, traffic !== undefined && quantity(traffic, "B/s")),
     );

@@ -1,10 +1,11 @@
 //! One nftables table that an async task writes, watches and repairs.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use litek8s_nft::{Change, Table, diff};
 
-use super::{CachedTable, TableWatch, TableWriter};
+use super::{CachedTable, Counters, TableWatch, TableWriter};
 use crate::{KernelError, Netns};
 
 /// Keeps one table of the kernel equal to what its owner wants. The table stays when this value is dropped.
@@ -64,6 +65,14 @@ impl ManagedTable {
     /// When the table cannot be read.
     pub async fn revision(&self) -> Result<Option<u32>, KernelError> {
         self.run(|table| table.writer.revision()).await
+    }
+
+    /// Reads what the counters of each chain have counted.
+    ///
+    /// # Errors
+    /// When the table cannot be read.
+    pub async fn counters(&self) -> Result<BTreeMap<String, Counters>, KernelError> {
+        self.run(|table| table.writer.counters()).await
     }
 
     /// Returns when another program has changed the table. The next write repairs it. Cancel-safe.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass};
+use litek8s_crds::{Candidate, CandidateKind, Candidates, Endpoint, NatClass, PathKind};
 
 /// What a node knows about the networks around it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,6 +47,29 @@ impl Surroundings {
             (true, false) if !public => Locality::Unlisted,
             _ => Locality::Remote,
         }
+    }
+
+    /// The kind of path that leads to a peer with these candidates at `endpoint`.
+    pub(super) fn kind(&self, endpoint: SocketAddr, candidates: &Candidates) -> PathKind {
+        match self.locality(endpoint, candidates) {
+            _ if endpoint.ip().is_loopback() => PathKind::Tls,
+            Locality::OnLink => PathKind::Lan,
+            Locality::Unlisted if is_private(endpoint.ip()) => PathKind::Lan,
+            _ if self.external.contains(&endpoint.ip()) => PathKind::Hairpin,
+            Locality::Unlisted | Locality::Remote => PathKind::Udp,
+        }
+    }
+
+    /// The peer's own address of a family, if it is in the same network as this node's.
+    pub(super) fn neighbour(&self, candidates: &Candidates, is_ipv4: bool) -> Option<IpAddr> {
+        let shares_link = |at: &SocketAddr| {
+            let mut links = self.links.iter().filter(|link| link.contains(&at.ip()));
+            links.any(|link| self.node_ips.iter().any(|own| link.contains(own)))
+        };
+        let is_own = |at: &SocketAddr| self.usable(*at) && self.locality(*at, candidates) == Locality::OnLink;
+        let all =
+            candidates.addresses(CandidateKind::Lan).chain(candidates.addresses(CandidateKind::External));
+        all.filter(|at| at.is_ipv4() == is_ipv4).filter(shares_link).find(is_own).map(|at| at.ip())
     }
 
     /// Whether `endpoint` may be a peer's endpoint. Packets to an address inside the cluster would be routed into the

@@ -2,9 +2,12 @@
 //! and answers to probes. Its output are packets to send, the desired state of the device, and the annotations of the
 //! agent's own Node. The simulation runs the same code.
 
+mod best;
 mod isolation;
 mod punching;
 mod routes;
+mod tls;
+mod trusted_lan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -22,11 +25,15 @@ use super::desired::{Mesh, Missing};
 use super::diff::ObservedDevice;
 use super::facts::{MeshFacts, MeshNode, Own};
 use super::fallback::Fallback;
+use super::lane::ProbedLane;
 use super::large::LargePackets;
 use super::path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 use super::punch::Puncher;
+use super::traffic::Traffic;
 use super::{LEAST_MTU, pod_side, probe_address};
 use crate::{Family, PeerKey};
+use best::{Best, Choice};
+pub use best::{PathFacts, PathTask};
 use isolation::Isolation;
 pub use routes::PeerReach;
 
@@ -145,6 +152,7 @@ pub struct Navigator {
     /// since.
     looked: Option<u64>,
     isolation: Isolation,
+    best: Best,
 }
 
 #[derive(Debug, Clone)]
@@ -153,6 +161,8 @@ struct Pair {
     delivery: Delivery,
     fallback: Fallback,
     large: LargePackets,
+    traffic: Traffic,
+    choice: Choice,
     /// The relay through which the peer's pods last answered; `None` if they answered directly.
     last_relay: Option<Arc<str>>,
     /// Whether the device's state from before this agent has been read.
@@ -186,6 +196,7 @@ impl Navigator {
             epoch,
             looked: None,
             isolation: Isolation::default(),
+            best: Best::default(),
         }
     }
 
@@ -282,6 +293,8 @@ impl Navigator {
                     delivery: Delivery::new(now),
                     fallback: Fallback::NONE,
                     large: LargePackets::default(),
+                    traffic: Traffic::default(),
+                    choice: Choice::default(),
                     last_relay: None,
                     adopted: false,
                     puncher: Puncher::new(now, self.epoch + now / 1000, rewritten.is_some()),
@@ -329,16 +342,20 @@ impl Navigator {
     /// Records the answer to a probe.
     pub fn answered(&mut self, now: u64, from: IpAddr, number: u64) {
         let pair = self.addresses.get(&from).and_then(|name| self.pairs.get_mut(name));
-        if let Some(pair) = pair {
-            pair.answered(now, number);
+        match pair {
+            Some(pair) if ProbedLane::owns(number) => pair.choice.lane_answered(now, from, number),
+            Some(pair) => pair.answered(now, number),
+            None => {}
         }
     }
 
-    /// Returns what has to be sent now. `device` is the current state of the WireGuard device.
+    /// Returns what has to be sent now. `device` is the current state of the WireGuard device. Call
+    /// [`take_path_tasks`](Self::take_path_tasks) afterwards.
     pub fn poll(&mut self, now: u64, device: &ObservedDevice) -> Vec<MeshTask> {
         let mut tasks = Vec::new();
         self.looked = Some(now);
         self.sample_large_packets(now, device);
+        self.sample_traffic(now, device);
         let names: Vec<String> = self.pairs.keys().cloned().collect();
         for name in names {
             self.adopt(now, &name, device);
@@ -400,6 +417,7 @@ impl Navigator {
             }
             self.steer(now, &name, &route);
         }
+        self.seek_better_paths(now, device);
         self.check_isolation(now);
         tasks
     }
@@ -408,7 +426,8 @@ impl Navigator {
     pub fn wake(&self, now: u64) -> Option<u64> {
         let wake = |pair: &Pair| {
             let pause = if pair.puncher.said().is_some() { PUNCHING } else { SAMPLE_INTERVAL };
-            pair.wake(now).min(self.looked.map_or(now, |looked| looked + pause))
+            let regular = pair.wake(now).min(self.looked.map_or(now, |looked| looked + pause));
+            pair.traffic.wake().into_iter().chain(pair.choice.wakes()).fold(regular, u64::min)
         };
         self.pairs.values().map(wake).min()
     }
@@ -455,7 +474,7 @@ impl Navigator {
     pub fn observers(&self) -> Vec<(PeerKey, SocketAddr)> {
         let observer = |(name, member): (&String, &Member)| {
             let path = &self.pairs.get(name)?.path;
-            let endpoint = path.endpoint().filter(|_| path.state() == PathState::Direct)?;
+            let endpoint = path.report().endpoint?;
             let at = self.around.observer(endpoint, &member.node.candidates, member.nat)?;
             Some(((is_private(at.ip()), at.is_ipv6()), member.nat != NatClass::Open, member.node.key, at))
         };
@@ -472,7 +491,10 @@ impl Navigator {
             |peer| self.members.values().any(|other| other.reports.of(peer).is_some_and(public));
         let mut open = self.paths().filter(|path| matches!(path.nat, NatClass::Open | NatClass::Unknown));
         !self.pairs.values().any(|pair| public(&pair.path.report()))
-            && open.any(|path| path.state == PathState::Unreachable && others_reach(path.peer))
+            && open.any(|path| {
+                (path.state == PathState::Unreachable || self.uses_own_tls_link(path.peer))
+                    && others_reach(path.peer)
+            })
     }
 
     /// The peers to whose pods only packets smaller than [`LEAST_MTU`] get through.

@@ -25,6 +25,8 @@ const INTERVAL: u64 = 1000;
 const QUICK: u64 = 250;
 /// The longest interval between probes of an idle path.
 const IDLE_MOST: u64 = 10_000;
+/// The shortest interval between probes of a path that leaves the LAN and has carried nothing else for a while.
+const QUIET: u64 = 5000;
 /// A path is idle if its byte counters grow by no more than this between two readings: the size of probes and
 /// keepalives.
 const IDLE_BYTES: u64 = 4096;
@@ -161,6 +163,8 @@ pub(super) struct RouteContext {
     pub(super) relays_down: bool,
     /// When a large packet may last have been sent to the peer, and to the relay of its route.
     pub(super) large_sent: (u64, u64),
+    /// Whether the direct path leaves the LAN, and carries only probes.
+    pub(super) is_quiet: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -300,6 +304,24 @@ impl Path {
         self.counters.endpoint.filter(|_| self.counters.proven)
     }
 
+    /// The endpoints at which the peer may be reached, best first.
+    pub(super) fn aims(&self) -> &[SocketAddr] {
+        &self.aims
+    }
+
+    /// The probes of the direct path.
+    pub(super) fn direct(&self) -> &Pulse {
+        &self.direct
+    }
+
+    /// Sends a probe of the full size at once, because that size may no longer get through.
+    pub(super) fn check_mtu(&mut self, way: ProbeWay) {
+        match way {
+            ProbeWay::Direct => self.direct.is_full_due = true,
+            ProbeWay::Pods => self.pods.is_full_due = true,
+        }
+    }
+
     /// The consecutive losses on the current route.
     pub(super) fn route_losses(&self) -> u32 {
         self.route_pulse().losses()
@@ -347,7 +369,11 @@ impl Path {
     pub fn report(&self) -> PeerReport {
         PeerReport {
             state: self.state,
-            endpoint: self.counters.endpoint.filter(|_| self.state == PathState::Direct),
+            // A loopback address stands for a TLS connection, and means nothing to other nodes.
+            endpoint: self
+                .counters
+                .endpoint
+                .filter(|at| self.state == PathState::Direct && !at.ip().is_loopback()),
             failed: self.blamed.keys().map(ToString::to_string).collect(),
         }
     }
@@ -446,7 +472,7 @@ impl Path {
         } else if proving {
             QUICK
         } else if self.state == PathState::Direct && now >= self.counters.busy {
-            self.idle
+            if self.context.is_quiet { self.idle.max(QUIET) } else { self.idle }
         } else if self.is_in_short_outage(now) {
             INTERVAL.min(self.idle / 2)
         } else {

@@ -17,6 +17,9 @@ const PENDING_INTERVAL: u64 = 1000;
 const FULL_EVERY: u64 = 5;
 /// The time between probes of the full size while it is not.
 const IDLE_FULL_INTERVAL: u64 = 120_000;
+/// The loss rate is a moving average over about this many answers.
+const LOSS_MEMORY: u32 = 100;
+const MILLION: u32 = 1_000_000;
 
 /// The probes over one path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +40,10 @@ pub(super) struct Pulse {
     full_losses: u32,
     /// Whether a full-size probe was answered since one was lost or the path failed.
     pub(super) carries_full: bool,
+    /// Whether the next probe is sent at once, and has the full size.
+    pub(super) is_full_due: bool,
+    /// The share of lost probes, in parts per million. Outages and late answers do not count.
+    pub(super) loss_rate: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,7 +132,10 @@ impl Pulse {
         let Some(last) = self.last else { return 0 };
         if self.is_waiting() {
             last + interval.max(PENDING_INTERVAL)
-        } else if !self.carries_full && self.may_send_full() && self.losses() < MAX_LOSSES {
+        } else if (self.is_full_due || !self.carries_full)
+            && self.may_send_full()
+            && self.losses() < MAX_LOSSES
+        {
             last
         } else {
             last + interval
@@ -150,13 +160,13 @@ impl Pulse {
         }
         let is_used = large_sent > self.last_full;
         let pause = if is_used { FULL_EVERY * interval.max(PENDING_INTERVAL) } else { IDLE_FULL_INTERVAL };
-        let is_turn = now >= self.last_full + pause;
+        let is_turn = self.is_full_due || now >= self.last_full + pause;
         let full = self.may_send_full() && (is_turn || !self.carries_full);
         *sequence += 1;
         self.sent.push_back(Sent { sequence: *sequence, at: now, full, lost: false, stalled: false });
         self.last = Some(now);
         if full {
-            self.last_full = now;
+            (self.last_full, self.is_full_due) = (now, false);
         }
         Some(full)
     }
@@ -169,6 +179,8 @@ impl Pulse {
         if !sent.stalled {
             self.timeout.record(now, now.saturating_sub(sent.at), self.losses >= OUTAGE_LOSSES);
         }
+        let dropped = if sent.lost || self.losses >= MAX_LOSSES { 0 } else { self.losses };
+        self.loss_rate = self.loss_rate - self.loss_rate / LOSS_MEMORY + dropped * (MILLION / LOSS_MEMORY);
         (self.losses, self.highest_answered) = (0, self.highest_answered.max(sequence));
         if sent.full {
             (self.full_losses, self.carries_full) = (0, true);

@@ -211,6 +211,9 @@ impl Puncher {
             self.step = Step::Done;
             return if under_way { vec![PunchEffect::Hush(false)] } else { Vec::new() };
         }
+        let is_superseded = !facts.leads
+            && worthwhile(facts.own, facts.other)
+            && facts.theirs.as_ref().is_some_and(|theirs| theirs.epoch != self.epoch);
         match self.step {
             Step::Done if !facts.direct => {
                 (self.step, self.attempt) = (Step::Idle(now + FALLEN), 0);
@@ -218,6 +221,8 @@ impl Puncher {
             }
             Step::Done => Vec::new(),
             Step::Idle(until) => self.idle(now, until, facts),
+            // The leading end has given this attempt up, so waiting for it would only miss the next one too.
+            Step::Ready(_) if is_superseded => self.idle(now, now, facts),
             Step::Ready(since) => self.ready(now, since, facts),
             Step::Opened(since) => self.opened(now, since, facts),
             Step::Trying(since)

@@ -30,6 +30,10 @@ impl Navigator {
         self.isolation.ready = ready;
     }
 
+    pub(super) fn is_ready(&self, node: &str) -> bool {
+        self.isolation.ready.contains(node)
+    }
+
     /// The larger part of the mesh, ordered by name, if this node has had no path to it for 15 s; otherwise empty.
     pub fn isolated_from(&self) -> &[String] {
         let lasts = self.isolation.duration >= ISOLATION_TIMEOUT;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use litek8s_crds::{PathState, Route};
+use litek8s_crds::{PathKind, PathState, Route};
 
 use super::{Navigator, Pair};
 use crate::mesh::candidates::Locality;
@@ -34,7 +34,7 @@ impl Navigator {
     /// What the probes of each peer show, ordered by name.
     pub fn reach(&self) -> impl Iterator<Item = (&str, PeerReach)> {
         self.pairs.iter().zip(self.members.values()).map(|((name, pair), member)| {
-            let endpoint = pair.path.proven_endpoint();
+            let endpoint = pair.path.proven_endpoint().filter(|at| !at.ip().is_loopback());
             let address = endpoint.map(|at| (at.ip(), self.around.locality(at, &member.node.candidates)));
             (name.as_str(), PeerReach { reachable: pair.delivery.works, address })
         })
@@ -74,6 +74,24 @@ impl Navigator {
         }
     }
 
+    /// Has the MTU of a path, and of the routes through it, checked when a transfer on it stalls.
+    pub(super) fn sample_traffic(&mut self, now: u64, device: &ObservedDevice) {
+        let mut stalled = BTreeSet::new();
+        for (pair, (name, member)) in self.pairs.values_mut().zip(&self.members) {
+            let found = device.peers.get(&member.node.key);
+            let (received, sent) = found.map_or((0, 0), |found| (found.received, found.sent));
+            if pair.traffic.sample(now, received, sent) {
+                pair.path.check_mtu(ProbeWay::Direct);
+                stalled.insert(name.as_str());
+            }
+        }
+        for pair in self.pairs.values_mut() {
+            if pair.path.route().relay().is_some_and(|relay| stalled.contains(relay)) {
+                pair.path.check_mtu(ProbeWay::Pods);
+            }
+        }
+    }
+
     /// Passes on to a peer's path and hole punching what other probes and the peer's report show.
     ///
     /// Trying another endpoint ends the WireGuard session, and hole punching closes the hole. Neither helps while one
@@ -90,6 +108,8 @@ impl Navigator {
             works: pair.delivery.works == Some(true),
             relays_down: pair.path.assigned().relay().is_some() && pair.path.relays().all(is_down),
             large_sent: (pair.large.sent_at, relay.map_or(0, |relay| relay.large.sent_at)),
+            // Neighbours monitor each other, and their probes cost nothing.
+            is_quiet: pair.traffic.is_quiet && pair.choice.kind.is_some_and(|kind| kind > PathKind::Lan),
         };
         let is_cut_off = pair.path.is_in_short_outage(now)
             && !context.works

@@ -1,0 +1,108 @@
+//! Plain routing to the pods of a neighbour on a trusted LAN, in one address family. Times are in milliseconds.
+//!
+//! Probes travel unencrypted in both directions, between addresses of the two pod networks. They are answered only if both
+//! nodes admit such packets and the LAN passes them, so both ends come to the same verdict.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::fit::FULL;
+use super::pulse::{MAX_LOSSES, Pulse};
+
+/// The interval between probes, and the one while a lane is being proven.
+const INTERVAL: u64 = 1000;
+const QUICK: u64 = 250;
+/// The consecutive answers that a lane needs at first, and at most after repeated failures.
+const MIN_PROOF: u32 = 3;
+const MAX_PROOF: u32 = 240;
+/// A failure within this time of the start of plain routing doubles the proof.
+const FLAP_WINDOW: u64 = 60_000;
+/// The sequence numbers, which differ from those of the other probes to the same peer.
+const SEQUENCES: std::ops::Range<u64> = 1 << 46..1 << 47;
+
+/// A way to a neighbour's pods without WireGuard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lane {
+    /// This node's pod network.
+    pub own: IpNet,
+    /// The neighbour's pod network.
+    pub pods: IpNet,
+    /// The neighbour's address on the LAN.
+    pub via: IpAddr,
+    /// Whether the pods' packets take it. Otherwise only probes do.
+    pub is_routed: bool,
+}
+
+impl Lane {
+    /// A lane that carries only probes.
+    pub fn new(own: IpNet, pods: IpNet, via: IpAddr) -> Self {
+        Self { own: own.trunc(), pods: pods.trunc(), via, is_routed: false }
+    }
+}
+
+/// A lane and its probes.
+#[derive(Debug, Clone)]
+pub(super) struct ProbedLane {
+    pub(super) lane: Lane,
+    pulse: Pulse,
+    sequence: u64,
+    proof: u32,
+    routed_at: Option<u64>,
+}
+
+impl ProbedLane {
+    /// `is_routed` is true if an earlier agent has left the lane in use.
+    pub(super) fn new(lane: Lane, is_routed: bool) -> Self {
+        let lane = Lane { is_routed, ..lane };
+        Self { lane, pulse: Pulse::default(), sequence: SEQUENCES.start, proof: MIN_PROOF, routed_at: None }
+    }
+
+    /// Whether a probe with this number belongs to a lane.
+    pub(super) fn owns(sequence: u64) -> bool {
+        SEQUENCES.contains(&sequence)
+    }
+
+    /// Whether this is that lane, in whichever state.
+    pub(super) fn is(&self, other: &Lane) -> bool {
+        Lane { is_routed: other.is_routed, ..self.lane } == *other
+    }
+
+    /// Whether it has failed, as opposed to being new.
+    pub(super) fn has_failed(&self) -> bool {
+        !self.lane.is_routed && (self.routed_at.is_some() || self.pulse.losses() >= MAX_LOSSES)
+    }
+
+    pub(super) fn answered(&mut self, now: u64, sequence: u64) {
+        let is_proven =
+            self.pulse.answered(now, sequence) && self.pulse.streak >= self.proof && self.pulse.carries_full;
+        if is_proven && !self.lane.is_routed {
+            (self.lane.is_routed, self.routed_at) = (true, Some(now));
+        }
+    }
+
+    /// Judges the probes, and returns the number and size of one to send now.
+    pub(super) fn poll(&mut self, now: u64) -> Option<(u64, u32)> {
+        if self.pulse.expire(now) && self.pulse.losses() >= MAX_LOSSES && self.lane.is_routed {
+            let flaps = self.routed_at.is_some_and(|at| now < at + FLAP_WINDOW);
+            self.proof = if flaps { (2 * self.proof).min(MAX_PROOF) } else { MIN_PROOF };
+            self.lane.is_routed = false;
+        }
+        // No counter shows what the pods send, so large packets are assumed.
+        let is_full = self.pulse.send(now, self.interval(), now, &mut self.sequence)?;
+        Some((self.sequence, if is_full { FULL } else { 0 }))
+    }
+
+    pub(super) fn wake(&self) -> u64 {
+        self.pulse.wake(self.interval())
+    }
+
+    fn interval(&self) -> u64 {
+        match (self.lane.is_routed, self.pulse.losses(), self.pulse.streak) {
+            (true, 1.., _) => 0,
+            (false, _, 1..) => QUICK,
+            _ => INTERVAL,
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Applies plain routing on a trusted LAN, and the filter that keeps all other links from sending as a pod.
+//!
+//! A failure here does not take the node out of the mesh: its lanes get no routes, and its pods use WireGuard.
+
+mod firewall;
+mod routing;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use litek8s_kernel::{HostNetwork, KernelError, ManagedTable, Netns, PolicyRouting, Routing};
+use litek8s_plan::mesh::{Lane, ROUTED_PROTOCOL, ROUTED_TABLE, RoutedFilter};
+use tokio::time::Instant;
+
+use firewall::FirewallCheck;
+
+/// [`PolicyRouting`] needs the name of a VXLAN link, which is never created.
+const NO_LINK: &str = "litek8s-none";
+/// How often the machine's own routes are read again while there are no lanes.
+const REFRESH: Duration = Duration::from_secs(60);
+
+pub(super) struct TrustedLan {
+    table: ManagedTable,
+    routing: PolicyRouting,
+    /// The pod networks and lanes that were applied last, and when.
+    applied: Option<(Vec<IpNet>, Vec<Lane>, Instant)>,
+    /// The addresses of the node's links in the last full pass.
+    links: Vec<(IpNet, u32)>,
+    filter: RoutedFilter,
+    firewall: FirewallCheck,
+    error: Option<String>,
+}
+
+impl TrustedLan {
+    pub(super) fn open() -> Result<Self, KernelError> {
+        let netns = Netns::current()?;
+        Ok(Self {
+            table: ManagedTable::open(&netns, ROUTED_TABLE)?,
+            routing: PolicyRouting::open(&netns, ROUTED_PROTOCOL, NO_LINK)?,
+            applied: None,
+            links: Vec::new(),
+            filter: RoutedFilter::default(),
+            firewall: FirewallCheck::default(),
+            error: None,
+        })
+    }
+
+    /// Returns when another program has changed the table. Cancel-safe.
+    pub(super) async fn changed(&mut self) {
+        self.table.changed().await;
+        self.applied = None;
+    }
+
+    /// Has the next [`sync`](Self::sync) look at the kernel again, if that is worth it. `links` are the node's addresses.
+    pub(super) fn doubt(&mut self, links: &[(IpNet, u32)]) {
+        let is_settled = self.links == links && self.error.is_none();
+        self.applied.take_if(|(_, lanes, at)| !is_settled || !lanes.is_empty() || at.elapsed() > REFRESH);
+        links.clone_into(&mut self.links);
+    }
+
+    /// The interface of the lanes to this neighbour.
+    pub(super) fn link_to(&self, via: IpAddr) -> Option<&str> {
+        let mut links = self.filter.lanes.iter();
+        links.find(|(_, lanes)| lanes.iter().any(|lane| lane.via == via)).map(|(link, _)| link.as_str())
+    }
+
+    pub(super) async fn sync(&mut self, pods: Vec<IpNet>, lanes: Vec<Lane>) {
+        if self.applied.as_ref().is_some_and(|applied| (&applied.0, &applied.1) == (&pods, &lanes)) {
+            return;
+        }
+        let error =
+            self.apply(&pods, &lanes).await.err().map(|error| format!("{:#}", anyhow::Error::from(error)));
+        if let Some(error) = error.as_ref().filter(|_| error != self.error) {
+            tracing::warn!(
+                error,
+                retry = true,
+                "failed to write the filter and routes for the LAN, retrying"
+            );
+        }
+        (self.applied, self.error) = (Some((pods, lanes, Instant::now())), error);
+    }
+
+    async fn apply(&mut self, pods: &[IpNet], lanes: &[Lane]) -> Result<(), KernelError> {
+        let written = async {
+            let filter = routing::filter(pods, lanes, &HostNetwork::list(&Netns::current()?).await?);
+            self.table.write(Some(filter.table())).await.map(|_| filter)
+        };
+        let written = written.await;
+        // Without the table, the pods' packets would be masqueraded.
+        self.filter = written.as_ref().cloned().unwrap_or_default();
+        self.routing.sync(&routing::routing(&self.filter)).await.and(written.map(drop))
+    }
+
+    /// Whether the host's firewall has dropped connections that arrived unencrypted. Removing the node's label, so that it
+    /// is no longer `is_trusted`, starts the check over.
+    pub(super) async fn firewall_drops(&mut self, is_trusted: bool) -> bool {
+        let now = Instant::now();
+        if !is_trusted {
+            self.firewall = FirewallCheck::default();
+        }
+        if !self.filter.lanes.is_empty()
+            && self.firewall.is_due(now)
+            && let Ok(counters) = self.table.counters().await
+        {
+            let [arrived, passed] =
+                RoutedFilter::COUNTERS.map(|chain| counters.get(chain).map_or(0, |one| one.packets));
+            self.firewall.observe(arrived, passed, now);
+        }
+        self.firewall.drops(now)
+    }
+
+    /// Removes the rules, routes and table. What is missing is no error.
+    pub(super) async fn remove(mut self) -> Result<(), KernelError> {
+        self.routing.sync(&Routing::default()).await?;
+        self.table.write(None).await.map(drop)
+    }
+}
