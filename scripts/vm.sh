@@ -27,7 +27,8 @@ if [ "${1:-}" = --containers ]; then
     modules+=(loop)
 elif [ "${1:-}" = --clusters ]; then
     shift
-    [ $# != 0 ] || set -- homes:: machines:: underlays:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
+    [ $# != 0 ] || set -- homes:: machines:: underlays:: paths::neighbours paths::tls::a_home paths::trusted_lan:: \
+        paths::devices:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
         failures::peers::a_peer failures::vpn::selected sites::the_homes
     # Otherwise the cause of a failure shows only after the last test.
     set -- --nocapture "$@"

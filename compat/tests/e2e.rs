@@ -126,6 +126,8 @@ mod open_connections;
 mod other_load_balancer;
 #[path = "e2e/outages.rs"]
 mod outages;
+#[path = "e2e/paths.rs"]
+mod paths;
 #[path = "e2e/placement.rs"]
 mod placement;
 #[path = "e2e/pod_backends.rs"]

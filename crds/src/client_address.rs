@@ -81,13 +81,16 @@ fn boot_id(node: &Node) -> &str {
     node_info(node).map_or("", |info| info.boot_id.as_str())
 }
 
-/// A standalone agent writes its release with the boot ID, as in `v1.37.0+0.3.0-litek8s`. Another kubelet's version says
-/// nothing about the agent.
+/// The major and minor version of a node's standalone agent, which writes it with the boot ID, as in
+/// `v1.37.0+0.3.0-litek8s`. `None` for a node with a kubelet, whose version says nothing about the agent.
+pub fn agent_release(node: &Node) -> Option<(u32, u32)> {
+    let version = node_info(node)?.kubelet_version.strip_suffix("-litek8s")?;
+    // The first releases did not name themselves.
+    let Some((_, release)) = version.split_once('+') else { return Some((0, 0)) };
+    let mut numbers = release.split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
+}
+
 fn agent_supports_tunnel(node: &Node) -> bool {
-    let release = || {
-        let (_, release) = node_info(node)?.kubelet_version.strip_suffix("-litek8s")?.split_once('+')?;
-        let mut numbers = release.split('.').map(|number| number.parse().ok());
-        Some((numbers.next()??, numbers.next()??))
-    };
-    release().is_some_and(|release| release >= MIN_RELEASE)
+    agent_release(node).is_some_and(|release| release >= MIN_RELEASE)
 }

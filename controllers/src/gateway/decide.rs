@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use litek8s_crds::node_claims::ANNOTATION_GATEWAY_ADDRESSES;
+use litek8s_crds::v1::GatewayOnNode;
 use litek8s_crds::{VipRoute, VipRoutePod, VipRouteSpec, names};
 
 use super::decision::{Action, Decision, GatewayReport};
@@ -175,14 +176,15 @@ struct Pods<'a> {
 /// used only while there is no better one.
 fn leading<'a>(gateway: &Gateway, terms: &Terms, inputs: &'a Inputs) -> Pods<'a> {
     let destination = terms.destination.to_string();
-    let applied = |agent: &&Agent| {
-        agent
-            .gateways
-            .get(&gateway.name)
-            .is_some_and(|state| state.route.applied.as_ref() == Some(&destination))
+    let applies = |state: &GatewayOnNode| state.route.applied.as_ref() == Some(&destination);
+    let is_applied = inputs.agents.iter().filter_map(|agent| agent.gateways.get(&gateway.name)).any(applies);
+    // A node on the destination's LAN needs no gateway itself, but its pods serve the nodes that do.
+    let serves = |agent: &&Agent| {
+        let state = agent.gateways.get(&gateway.name);
+        state.is_some_and(|state| applies(state) || is_applied && state.on_lan.as_ref() == Some(&destination))
     };
     let applying: BTreeMap<&str, &Agent> =
-        inputs.agents.iter().filter(applied).map(|agent| (agent.node.as_str(), agent)).collect();
+        inputs.agents.iter().filter(serves).map(|agent| (agent.node.as_str(), agent)).collect();
     let selected = |pod: &&Pod| {
         pod.running
             && gateway.spec.admits_namespace(&pod.namespace)
@@ -273,7 +275,11 @@ fn report(
     let states =
         || inputs.agents.iter().filter_map(|agent| Some((agent, &agent.gateways.get(&gateway.name)?.route)));
     let applied = states().filter(|(_, state)| state.applied.is_some()).count();
+    let is_on_lan = |agent: &Agent| {
+        applied > 0 && agent.gateways.get(&gateway.name).is_some_and(|state| state.on_lan.is_some())
+    };
     let refused: Vec<String> = states()
+        .filter(|(agent, _)| !is_on_lan(agent))
         .filter_map(|(agent, state)| Some(format!("{}: {}", agent.node, state.refused.as_ref()?)))
         .collect();
     let unusable: Vec<String> = states()
@@ -297,7 +303,9 @@ fn report(
         (true, pods) => Verdict::new(true, "PodsReady", format!("{pods} gateway pods are available")),
     };
     let ready = outage(&pods.leading, inputs).unwrap_or(ready);
-    let confirmed = states().filter(|(agent, state)| !agent.silent && state.applied.is_some()).count();
+    let confirmed = states()
+        .filter(|(agent, state)| !agent.silent && (state.applied.is_some() || is_on_lan(agent)))
+        .count();
     let shadow = judged.as_ref().ok().and_then(|own| shadow(gateway, own, all));
     let degraded = match shadow {
         _ if accepted.good && !refused.is_empty() => Verdict::new(true, "RefusedOnNodes", few(&refused)),

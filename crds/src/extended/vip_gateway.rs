@@ -161,11 +161,15 @@ pub struct GatewayOnNode {
     /// Absent if the gateway selects no clients, or the agent does not know that field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clients: Option<ClientsOnNode>,
+    /// The destination, if it is part of the node's own LAN. The node then refuses the gateway for its own traffic, but
+    /// leads that of other nodes to its gateway pods.
+    #[serde(default, rename = "onLAN", skip_serializing_if = "Option::is_none")]
+    pub on_lan: Option<String>,
 }
 
 impl From<gateway_on_node::GatewayOnNode> for GatewayOnNode {
     fn from(route: gateway_on_node::GatewayOnNode) -> Self {
-        Self { route, clients: None }
+        Self { route, clients: None, on_lan: None }
     }
 }
 

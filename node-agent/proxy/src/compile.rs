@@ -164,6 +164,9 @@ impl<'a> Compiler<'a> {
         endpoints.rank_suspects(internal.protocol, self.suspects, &mut self.compiled);
         self.compiled.host_pods.extend(endpoints.host_pods().map(|address| (internal.protocol, address)));
         self.compiled.detached_pods.extend(endpoints.detached_pods());
+        self.compiled.has_devices |= endpoints.has_devices();
+        self.compiled.own_devices.extend(endpoints.own_devices().map(|address| (internal.protocol, address)));
+        self.compiled.keeps_local_clients = self.spec.external_traffic_policy.as_deref() == LOCAL;
         self.ready_here.extend(endpoints.ready_here());
         let addresses = self.addresses(port, internal);
         let balance = |endpoints: Vec<_>, local| {

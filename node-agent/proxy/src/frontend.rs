@@ -203,6 +203,12 @@ pub(crate) struct Compiled {
     pub(crate) health_check: Option<HealthCheck>,
     /// Its pods on this node's own network.
     pub(crate) host_pods: BTreeSet<Target>,
+    /// Whether any endpoint is a device on a node's LAN, which needs the tunnel too.
+    pub(crate) has_devices: bool,
+    /// The devices on this node's LAN.
+    pub(crate) own_devices: BTreeSet<Target>,
+    /// Whether clients keep their addresses on the way to those: `externalTrafficPolicy: Local`.
+    pub(crate) keeps_local_clients: bool,
     /// Its saved endpoints on this node whose address no pod has.
     pub(crate) detached_pods: BTreeSet<IpAddr>,
     pub(crate) suspects: Suspects,

@@ -16,6 +16,7 @@ mod compile;
 mod flows;
 mod frontend;
 mod index;
+mod marks;
 mod owners;
 mod ranking;
 mod ruleset;

@@ -5,6 +5,7 @@
 //! some of which others need too; so they are counted, and the kernel hears of those whose count leaves or reaches zero.
 
 mod clients;
+mod devices;
 mod entry;
 mod inherited;
 mod layout;
@@ -71,6 +72,11 @@ impl Ruleset {
     /// rules, so the next agent can tell whether its checkpoint is as new as they are.
     pub(crate) fn revision(&self) -> u32 {
         self.revision
+    }
+
+    /// Whether the table that was taken last has an endpoint on the LAN of a node.
+    pub(crate) fn has_devices(&self) -> bool {
+        self.counts.contains_key(&Entry::Devices)
     }
 
     pub(crate) fn refusals(&self, key: &ServiceKey) -> &[Refusal] {
@@ -194,6 +200,9 @@ impl Ruleset {
         let mut table = layout::skeleton(families.clone(), &self.pod_networks, self.taken_revision);
         if let Some(networks) = &self.taken_sources {
             families.clone().for_each(|family| clients::restrict(&mut table, family, networks));
+        }
+        if self.has_devices() {
+            devices::add_to(&mut table, families.clone(), &self.pod_networks);
         }
         if self.counts.contains_key(&Entry::Tunnel) {
             families.for_each(|family| preserved::add_to(&mut table, family));

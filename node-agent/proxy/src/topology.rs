@@ -7,10 +7,12 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_crds::client_address::{ANNOTATION_TUNNEL, TunnelReport};
-use litek8s_crds::names::ANNOTATION_WIREGUARD_PUBLIC_KEY;
+use litek8s_crds::client_address::{ANNOTATION_TUNNEL, TunnelReport, agent_release};
+use litek8s_crds::names::{ANNOTATION_WIREGUARD_PATHS, ANNOTATION_WIREGUARD_PUBLIC_KEY};
 use litek8s_plan::mesh::pod_side;
 use serde::{Deserialize, Serialize};
+
+use crate::marks::device_mark;
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 /// The ports that are led through the mesh as a kubelet's. A node declares its own address and port, and with any port
@@ -26,6 +28,19 @@ pub(crate) enum Place {
     Mesh,
     /// Anywhere else: another node itself, or a host outside the cluster.
     Elsewhere,
+    /// On the LAN of a node in another site. The tunnel leads there for connections with this conntrack mark.
+    Device(u32),
+}
+
+/// How this node reaches a device: an endpoint that is written by hand and names a node, but is not that node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DeviceWay {
+    /// By the machine's own routes.
+    Direct,
+    /// Through the tunnel, with this conntrack mark.
+    Tunnel(u32),
+    /// Not at all, or not yet.
+    None,
 }
 
 /// What the proxy reads of a Node.
@@ -44,6 +59,11 @@ pub(crate) struct NodeInfo {
     kubelet_port: Option<u16>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) tunnel: Option<TunnelState>,
+    /// Whether its agent is of a release that leads to devices on its LAN.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    serves_devices: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_tunnel_problem: bool,
 }
 
 /// What a node says of its tunnel for clients' addresses.
@@ -68,6 +88,7 @@ impl NodeInfo {
         let mut addresses: Vec<IpAddr> = internal.filter_map(|one| one.address.parse().ok()).collect();
         addresses.sort_by_key(IpAddr::is_ipv6);
         addresses.dedup_by_key(|address| address.is_ipv6());
+        let report = TunnelReport::effective(node);
         Self {
             pod_networks: networks
                 .filter_map(|text| text.parse().ok())
@@ -77,7 +98,10 @@ impl NodeInfo {
             addresses,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
             kubelet_port: kubelet_port(node),
-            tunnel: match TunnelReport::effective(node) {
+            serves_devices: agent_release(node).is_some()
+                && node.annotations().contains_key(ANNOTATION_WIREGUARD_PATHS),
+            has_tunnel_problem: report.as_ref().is_some_and(|report| report.problem.is_some()),
+            tunnel: match report {
                 Some(report) => report.problem.is_none().then_some(TunnelState::Ready(report.addresses)),
                 None => node.annotations().contains_key(ANNOTATION_TUNNEL).then_some(TunnelState::Outdated),
             },
@@ -217,6 +241,34 @@ impl Topology {
         self.mesh_address(node, address).filter(|_| has_tunnel)
     }
 
+    /// Whether a hand-written endpoint with this address and `nodeName` is a device on that node's LAN.
+    pub(crate) fn is_device(&self, address: IpAddr, node: &str) -> bool {
+        let is_other_machine =
+            |node: &NodeInfo| !node.addresses.contains(&address) && !node.other_addresses.contains(&address);
+        self.mesh
+            && !self.is_in_pod_network(address)
+            && self.nodes.get(node).is_some_and(|node| node.serves_devices && is_other_machine(node))
+    }
+
+    /// The way to such a device. A node that is `on_link` shares its LAN with this one.
+    pub(crate) fn device_way(&self, address: IpAddr, node: &str, on_link: bool) -> DeviceWay {
+        let (Some(own), Some(other)) = (self.nodes.get(&self.node), self.nodes.get(node)) else {
+            return DeviceWay::None;
+        };
+        let shares_site = node == self.node || on_link || own.zone.is_some() && own.zone == other.zone;
+        if shares_site || own.has_tunnel_problem || other.has_tunnel_problem {
+            return DeviceWay::Direct;
+        }
+        let has_family =
+            |node: &NodeInfo| node.pod_networks.iter().any(|pods| pods.addr().is_ipv4() == address.is_ipv4());
+        if !has_family(own) || !has_family(other) {
+            return DeviceWay::Direct;
+        }
+        // The kernel delivers packets to an own address before it looks at any route.
+        let is_open = matches!(other.tunnel, Some(TunnelState::Ready(_))) && !self.is_own_address(address);
+        device_mark(&other.pod_networks).filter(|_| is_open).map_or(DeviceWay::None, DeviceWay::Tunnel)
+    }
+
     /// The place of an endpoint with this address and `nodeName`.
     pub(crate) fn place(&self, address: IpAddr, node: Option<&str>) -> Place {
         if node == Some(&self.node) || self.own_networks().iter().any(|network| network.contains(&address)) {
@@ -273,6 +325,8 @@ mod tests {
                 zone: None,
                 kubelet_port: Some(port),
                 tunnel: None,
+                serves_devices: false,
+                has_tunnel_problem: false,
             };
             (index.to_string(), node)
         });

@@ -9,6 +9,8 @@
 //! pod ◄─ the connection remembers the mark ◄─ litek8s-vx ◄─ mark of the sender ◄──┘
 //! ```
 //!
+//! It also carries connections to the devices on other nodes' LANs, whose addresses belong to no peer either.
+//!
 //! `peers`, `reports`, `table` and `routing` are pure. `kernel` applies them, and `reconciler` decides when.
 
 mod names;
@@ -24,5 +26,5 @@ mod reconciler;
 mod tests;
 
 pub(crate) use kernel::remove;
-pub(crate) use names::{LINK, PRESERVE};
+pub(crate) use names::{DEVICE_BIT, ENTRY_NODE, LINK, PRESERVE};
 pub(crate) use reconciler::{Tunnel, report};

@@ -206,6 +206,9 @@ pub(crate) fn said(
     for (name, route) in said {
         all.entry(name.to_owned()).or_default().route = route;
     }
+    for gateway in gateways.iter().filter(|gateway| plan.is_on_lan_of(gateway)) {
+        all.entry(gateway.name.clone()).or_default().on_lan = Some(gateway.destination.trunc().to_string());
+    }
     all
 }
 

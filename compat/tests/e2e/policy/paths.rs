@@ -150,6 +150,34 @@ pub(super) fn egress_through_a_gateway_is_judged_by_its_destination(network: &Ne
     cluster.kubectl.ok(&["delete", "vipgateway", "edge"]).map(drop)
 }
 
+pub(super) fn plain_routing_changes_no_verdict(network: &Network<'_>) -> Result<()> {
+    let cluster = network.cluster;
+    let label = |label| cluster.kubectl.ok(&["label", "node", "node-1", "node-2", label]);
+    network.enforce(&[policy("clients", CLIENTS_ONLY)])?;
+    let held = network.hold(&tcp("far", "web", 8080))?;
+    label("litek8s.dev/trusted-lan=true")?;
+    super::explain::says(cluster, "near api 8080", &["allowed", "over their trusted LAN"])?;
+    for (family, server) in [("-4", 0), ("-6", 1)] {
+        let [to, from] =
+            [network.endpoint("api")?, network.endpoint("near")?].map(|end| end.addresses[server].clone());
+        eventually("a route via the LAN", || {
+            let route = cluster.run(
+                &Member::Node(1),
+                &["ip", family, "route", "get", &to, "from", &from, "iif", "litek8s0"],
+            )?;
+            ensure!(route.contains("dev eth0"), "{route}");
+            Ok(())
+        })?;
+    }
+    network.require(
+        &[tcp("far", "web", 8080), tcp("near", "api", 8080).v6()],
+        &[tcp("alien", "web", 8080), tcp("stranger", "api", 8080).v6(), tcp("far", "web", 9000)],
+    )?;
+    network.expect_source(&tcp("near", "api", 8080).v6(), &network.endpoint("near")?.addresses[1])?;
+    network.require_open(&held)?;
+    label("litek8s.dev/trusted-lan-").map(drop)
+}
+
 /// The relay has isolated pods of its own, and must not judge what it only passes on.
 pub(super) fn a_relay_changes_no_verdict(network: &Network<'_>) -> Result<()> {
     let cluster = network.cluster;

@@ -2,6 +2,9 @@
 //! an "unreachable" fallback in that table, and one route over all of its reachable pods. Without a reachable pod only
 //! the fallback is left, and packets to the destination are rejected.
 //!
+//! A node on whose LAN the destination lies refuses the gateway for itself and its pods. If it runs gateway pods, it still
+//! leads the packets of other nodes' pods to them.
+//!
 //! What other machines say never refuses a gateway, because that would open all of its destination. Their addresses in it
 //! are exempt one by one, unless they are unconfirmed.
 
@@ -104,10 +107,15 @@ pub(super) fn place(
     for gateway in order {
         let judged = judge(plan, facts, gateway, accepted);
         let standing = match judged {
-            Err(refusal) => GatewayStanding { refused: Some(refusal), ..GatewayStanding::default() },
+            Err(refusal) => {
+                if plan.is_own_lan(&refusal, gateway) && gateway.pods.iter().any(|pod| pod.local) {
+                    serve_other_nodes(plan, facts, filters, gateway);
+                }
+                GatewayStanding { refused: Some(refusal), ..GatewayStanding::default() }
+            }
             Ok(destination) => {
                 destinations.push(destination);
-                apply(plan, facts, filters, gateway, destination)
+                apply(plan, facts, filters, gateway, &[None])
             }
         };
         plan.gateways.insert(gateway.name.clone(), standing);
@@ -141,7 +149,51 @@ fn judge(plan: &Plan, facts: &Facts, gateway: &Gateway, accepted: &[Accepted<'_>
             .map(|other| Refusal::Duplicate(other.name.clone())),
         facts.excluded.get(&gateway.name).map(|error| Refusal::Failed(error.clone())),
     ];
-    refusals.into_iter().flatten().next().map_or(Ok(destination), Err)
+    // Being on the destination's LAN is the weakest reason, because such a node still serves others.
+    refusals
+        .into_iter()
+        .flatten()
+        .min_by_key(|refusal| plan.is_own_lan(refusal, gateway))
+        .map_or(Ok(destination), Err)
+}
+
+impl Plan {
+    /// Whether a gateway is refused only because its whole destination is on a LAN of this node.
+    pub fn is_on_lan_of(&self, gateway: &Gateway) -> bool {
+        let refusal = self.gateways.get(&gateway.name).and_then(|standing| standing.refused.as_ref());
+        refusal.is_some_and(|refusal| self.is_own_lan(refusal, gateway))
+    }
+
+    fn is_own_lan(&self, refusal: &Refusal, gateway: &Gateway) -> bool {
+        let Refusal::Interface(interface, network) = refusal else { return false };
+        let is_vip = self.desired.addresses.keys().any(|vip| vip.address == *network);
+        network.contains(&gateway.destination) && !is_vip && !interface.starts_with("litek8s")
+    }
+}
+
+/// Leads the packets of other nodes and their pods to the gateway pods of a node on the destination's LAN.
+fn serve_other_nodes(plan: &mut Plan, facts: &Facts, filters: &Filters, gateway: &Gateway) {
+    let destination = gateway.destination.trunc();
+    let family = Family::of(destination.addr());
+    let in_family = |network: &&IpNet| Family::of(network.addr()) == family;
+    let sources: Vec<_> =
+        facts.cluster_networks.iter().filter(in_family).map(|network| Some(network.trunc())).collect();
+    apply(plan, facts, filters, gateway, &sources);
+    let has_gateway_pod =
+        |network: &&IpNet| gateway.pods.iter().any(|pod| pod.local && network.contains(&pod.address));
+    let networks = facts.interfaces.values().flat_map(|interface| &interface.foreign);
+    for own_pods in networks.filter(in_family).filter(has_gateway_pod) {
+        let (from, to, priority) = (Some(own_pods.trunc()), Some(destination), gateway.priority - 1);
+        plan.desired.rules.insert(Rule {
+            family,
+            priority,
+            mark: 0,
+            mask: facts.mask,
+            from,
+            to,
+            table: MAIN_TABLE,
+        });
+    }
 }
 
 /// The network of an interface address of this node, VIPs included, that the destination overlaps.
@@ -175,13 +227,15 @@ impl Rule {
     }
 }
 
+/// Routes the packets from `sources` to the gateway's pods. `None` stands for every source.
 fn apply(
     plan: &mut Plan,
     facts: &Facts,
     filters: &Filters,
     gateway: &Gateway,
-    destination: IpNet,
+    sources: &[Option<IpNet>],
 ) -> GatewayStanding {
+    let destination = gateway.destination.trunc();
     let family = Family::of(destination.addr());
     let rule = |priority, from, table| Rule {
         family,
@@ -193,7 +247,7 @@ fn apply(
         table,
     };
     let key = |metric| RouteKey { table: gateway.table, destination, metric };
-    plan.desired.rules.insert(rule(gateway.priority, None, gateway.table));
+    plan.desired.rules.extend(sources.iter().map(|from| rule(gateway.priority, *from, gateway.table)));
     plan.desired.routes.insert(key(FALLBACK_METRIC), Route::Unreachable);
     for address in exempt(facts, filters).filter(|address| destination.contains(address)) {
         plan.desired

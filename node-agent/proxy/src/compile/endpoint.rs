@@ -7,7 +7,7 @@ use litek8s_reachability::PeerState;
 
 use super::NodeFacts;
 use crate::ranking::{Holder, Observations, Rank};
-use crate::topology::Place;
+use crate::topology::{DeviceWay, Place};
 
 /// Whether an endpoint takes connections; the best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +40,8 @@ pub(super) struct Endpoint<'a> {
     pub(super) is_pod: bool,
     /// Whether it is a pod on this node's own network, which other sites reach through the mesh.
     pub(super) is_host_pod: bool,
+    /// Whether it is another machine on the LAN of the node that it names.
+    pub(super) is_device: bool,
     pub(super) hints: Option<&'a EndpointHints>,
 }
 
@@ -69,6 +71,7 @@ impl<'a> Endpoint<'a> {
             is_node,
             is_pod: false,
             is_host_pod: false,
+            is_device: false,
             hints: None,
         }
     }
@@ -89,6 +92,18 @@ impl<'a> Endpoint<'a> {
             endpoint.state = State::Ready;
             if endpoint.probing == Probing::Never {
                 endpoint.rank = Rank::Unreachable;
+            }
+        }
+        if let Some(node) = node.filter(|node| !endpoint.is_pod && topology.is_device(address.ip(), node)) {
+            endpoint.is_device = true;
+            let on_link = observations.reachability.peer(node).is_some_and(|peer| peer.on_link);
+            match topology.device_way(address.ip(), node, on_link) {
+                DeviceWay::Direct => {}
+                // A probe of the bare address would not take the tunnel.
+                DeviceWay::Tunnel(mark) => {
+                    (endpoint.place, endpoint.probing) = (Place::Device(mark), Probing::Never)
+                }
+                DeviceWay::None => endpoint.state = State::Down,
             }
         }
         if endpoint.place == Place::Here {

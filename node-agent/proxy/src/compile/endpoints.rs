@@ -148,6 +148,15 @@ impl<'a> Endpoints<'a> {
         self.all.iter().filter(|one| one.is_host_pod).map(|one| one.address)
     }
 
+    pub(super) fn has_devices(&self) -> bool {
+        self.all.iter().any(|one| one.is_device)
+    }
+
+    /// The devices on this node's LAN, in any state: another node may hear of a change first.
+    pub(super) fn own_devices(&self) -> impl Iterator<Item = SocketAddr> {
+        self.all.iter().filter(|one| one.is_device && one.place == Place::Here).map(|one| one.address)
+    }
+
     /// The saved endpoints on this node whose pods are known not to be attached.
     pub(super) fn detached_pods(&self) -> impl Iterator<Item = IpAddr> {
         let detached = self.all.iter().filter(|one| {
@@ -162,7 +171,7 @@ impl<'a> Endpoints<'a> {
             !chosen.is_empty() && chosen.iter().all(|(_, place)| *place == Place::Mesh)
         };
         !self.all.is_empty()
-            && self.all.iter().all(|one| one.is_node && one.address.port() == port)
+            && self.all.iter().all(|one| one.is_node && !one.is_device && one.address.port() == port)
             && !is_remote(self.cluster())
     }
 

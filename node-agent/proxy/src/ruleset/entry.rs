@@ -15,7 +15,7 @@ use super::layout::{
     CLUSTER_IPS, DETACHED_PODS, DIRECT_FROM_NODE, DIRECT_FROM_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS,
     KUBELETS, Lookup, MACHINE_SOCKETS, MASQUERADED, REFUSE, Stage, name,
 };
-use super::preserved;
+use super::{devices, preserved};
 use crate::frontend::{Action, Address, Affinity, Clients, Compiled, Frontend, Pool};
 use crate::inputs::Protocol;
 use crate::topology::{Kubelets, Place};
@@ -30,6 +30,14 @@ pub(super) enum Entry {
     Family(Family),
     /// The rules that lead into the tunnel for clients' addresses.
     Tunnel,
+    /// The rules for devices on the LANs of nodes.
+    Devices,
+    /// The chain that gives a connection this conntrack mark, which leads it to a device's node.
+    DeviceMark(u32),
+    /// A frontend, a device in another site that is its endpoint, and the mark for that.
+    DeviceRoute(Address, IpAddr, u32),
+    /// A port of a device on this node's LAN, which other sites may reach.
+    OwnDevice(Protocol, SocketAddr),
     /// A frontend at which clients keep their addresses.
     Preserved(Address),
     /// A frontend in the set with this stem, whose clients are left to the network.
@@ -80,7 +88,20 @@ pub(super) fn of_service(service: &Compiled) -> Vec<Entry> {
     let detached_pods = service.detached_pods.iter().copied().map(Entry::DetachedPod);
     let skipped = service.skipped_ips.iter().map(|ip| Entry::Family(Family::of(*ip)));
     let tunnel = service.needs_tunnel.then_some(Entry::Tunnel);
-    own.chain(foreign).flatten().chain(skipped).chain(host_pods).chain(detached_pods).chain(tunnel).collect()
+    let devices = service.own_devices.iter().flat_map(|&(protocol, device)| {
+        // A device answers to its router, and not to this node.
+        let masqueraded = (!service.keeps_local_clients).then_some(Entry::Masqueraded(device.ip()));
+        [Entry::OwnDevice(protocol, device)].into_iter().chain(masqueraded)
+    });
+    let devices = devices.chain(service.has_devices.then_some(Entry::Devices));
+    own.chain(foreign)
+        .flatten()
+        .chain(skipped)
+        .chain(host_pods)
+        .chain(detached_pods)
+        .chain(tunnel)
+        .chain(devices)
+        .collect()
 }
 
 pub(super) fn of_kubelets(Kubelets { own, others }: &Kubelets) -> Vec<Entry> {
@@ -119,11 +140,16 @@ pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
 
 fn balance(stage: Stage, address: Address, pool: &Arc<Pool>, entries: &mut Vec<Entry>) -> Target {
     let family = address.family();
-    entries.extend(pool.endpoints.iter().filter_map(|(endpoint, place)| match place {
-        Place::Here => Some(Entry::Hairpin(endpoint.ip())),
-        Place::Mesh => None,
-        Place::Elsewhere => Some(Entry::Masqueraded(endpoint.ip())),
-    }));
+    for &(endpoint, place) in &pool.endpoints {
+        match place {
+            Place::Here => entries.push(Entry::Hairpin(endpoint.ip())),
+            Place::Mesh => {}
+            Place::Elsewhere => entries.push(Entry::Masqueraded(endpoint.ip())),
+            Place::Device(mark) => {
+                entries.extend([Entry::DeviceMark(mark), Entry::DeviceRoute(address, endpoint.ip(), mark)])
+            }
+        }
+    }
     let endpoints = pool.endpoints.iter().map(|(endpoint, _)| *endpoint);
     if let Some(affinity) = &pool.affinity {
         let policy = if affinity.local { "local" } else { "cluster" };
@@ -174,7 +200,23 @@ impl Entry {
     /// Adds the entry to a table that has the skeleton of its family.
     pub(super) fn add_to(&self, table: &mut Table) {
         match self {
-            Self::Family(_) | Self::Tunnel => {}
+            Self::Family(_) | Self::Tunnel | Self::Devices => {}
+            Self::DeviceMark(mark) => {
+                table.chains.insert(devices::mark_chain_name(*mark), devices::mark_chain(*mark));
+            }
+            Self::DeviceRoute(address, device, mark) => {
+                let key = [Lookup::key(*address), vec![Datum::from(*device)]].concat();
+                put(
+                    table,
+                    &devices::routes(*address),
+                    key,
+                    Verdict::Goto(devices::mark_chain_name(*mark)).into(),
+                );
+            }
+            Self::OwnDevice(protocol, device) => {
+                let address = Address { ip: device.ip(), protocol: *protocol, port: device.port() };
+                put(table, &name(devices::OWN, address.family()), Lookup::key(address), Value::None);
+            }
             Self::Preserved(address) => {
                 put(table, &preserved::set(*address), Lookup::key(*address), Value::None);
             }

@@ -142,7 +142,9 @@ impl Task {
                 }
                 self.start_sweep(&mut dataplane);
             }
-            if !dataplane.index.needs_tunnel() {
+            if dataplane.ruleset.has_devices() {
+                self.tunnel.ensure(&dataplane.index.node().topology).await;
+            } else if !dataplane.index.needs_tunnel() {
                 self.tunnel.remove().await;
             }
         }

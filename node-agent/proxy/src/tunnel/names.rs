@@ -1,5 +1,7 @@
 //! The names and numbers that the tunnel has in the kernel. `docs/internals/dataplane.md` lists them.
 
+pub(crate) use crate::marks::{DEVICE_BIT, ENTRY_NODE, REMOTE_NODE};
+
 pub(crate) const LINK: &str = "litek8s-vx";
 /// In family `inet`.
 pub(super) const TABLE: &str = "litek8s-client-addresses";
@@ -13,7 +15,3 @@ pub(super) const SOURCE_PORTS: (u16, u16) = (512, 599);
 
 /// The bit of the conntrack mark of a connection that this node passes on with its client's address.
 pub(crate) const PRESERVE: u32 = 0x4000_0000;
-/// The bits of the conntrack mark with the number of the node that has passed a connection on to this one.
-pub(super) const ENTRY_NODE: u32 = 0x000f_ff00;
-/// The bits of a packet's mark with the number of the node at the tunnel's other end.
-pub(super) const REMOTE_NODE: u32 = litek8s_crds::names::MARK_TUNNEL_NODE;

@@ -7,10 +7,8 @@ use ipnet::IpNet;
 use litek8s_nft::Family;
 use litek8s_plan::mesh::pod_side;
 
-use super::names::REMOTE_NODE;
+use crate::marks::node_number;
 use crate::topology::{NodeInfo, Topology};
-
-const MAX_NUMBER: u32 = REMOTE_NODE >> REMOTE_NODE.trailing_zeros();
 
 #[derive(Debug)]
 pub(super) struct Peer<'a> {
@@ -56,7 +54,7 @@ impl<'a> Peers<'a> {
         let peer = |(name, node): (&'a String, &'a NodeInfo)| {
             let ends = |family| Some((address(own_networks, family)?, address(&node.pod_networks, family)?));
             let (local, remote) = ends(Family::V4).or_else(|| ends(Family::V6))?;
-            Some(Peer { name, number: number(node)?, node, local, remote })
+            Some(Peer { name, number: node_number(&node.pod_networks)?, node, local, remote })
         };
         let nodes = topology.nodes();
         let others = nodes
@@ -72,24 +70,16 @@ fn address(networks: &[IpNet], family: Family) -> Option<IpAddr> {
     networks.iter().copied().map(pod_side).find(|ip| Family::of(*ip) == family)
 }
 
-/// From 1 to [`MAX_NUMBER`], and different for as many consecutive pod networks. It depends on no other node, because
-/// open connections keep it while nodes come and go, and while the agent restarts.
-fn number(node: &NodeInfo) -> Option<u32> {
-    let network = node.pod_networks.first()?;
-    let bits = match network.network() {
-        IpAddr::V4(ip) => u128::from(ip.to_bits()),
-        IpAddr::V6(ip) => ip.to_bits(),
-    };
-    let index = bits.checked_shr(u32::from(network.max_prefix_len() - network.prefix_len()))?;
-    u32::try_from(index % u128::from(MAX_NUMBER) + 1).ok()
-}
-
 /// For each node that shares its number or a part of a pod network: with whom.
 fn conflicts(topology: &Topology) -> BTreeMap<&str, &str> {
     let (mut pairs, mut numbers, mut networks) = (Vec::new(), BTreeMap::new(), Vec::new());
     for (name, node) in topology.nodes().iter() {
         let name = name.as_str();
-        pairs.extend(number(node).and_then(|number| numbers.insert(number, name)).map(|other| (name, other)));
+        pairs.extend(
+            node_number(&node.pod_networks)
+                .and_then(|number| numbers.insert(number, name))
+                .map(|other| (name, other)),
+        );
         networks.extend(node.pod_networks.iter().map(|network| (*network, name)));
     }
     // A network then comes before those that it contains.

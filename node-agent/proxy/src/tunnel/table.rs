@@ -8,7 +8,7 @@ use litek8s_nft::{
 };
 use litek8s_plan::mesh::{DEVICE, pod_side};
 
-use super::names::{ENTRY_NODE, LINK, PORT, PRESERVE, REMOTE_NODE, SOURCE_PORTS, TABLE};
+use super::names::{DEVICE_BIT, ENTRY_NODE, LINK, PORT, PRESERVE, REMOTE_NODE, SOURCE_PORTS, TABLE};
 use super::peers::{Peer, Peers};
 use super::reports::Reports;
 
@@ -119,20 +119,25 @@ fn outer_packets(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
     ]
 }
 
-/// Admits replies, and clients of this node's pods. Each packet of a client renews the way back, so a UDP flow follows
+/// Admits replies, and clients of this node's pods and devices. Each packet of a client renews the way back, so a UDP flow follows
 /// a VIP to its next node.
 fn arrivals(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
     let mut rules = vec![
         // Policy would reject it before it is routed, while it has the tunnel's metadata in the place of a route.
         Rule::new([has_bits(REVOKED)], [DROP]),
         Rule::new([has_bits(PRESERVE)], [ACCEPT]),
+        Rule::new([has_bits(DEVICE_BIT), Test::CtStatus(CtStatus::DNAT).into()], [ACCEPT]),
     ];
     let mut remark = vec![Rule::always(mark_entry_node())];
     for &(family, network) in own {
         remark
             .push(Rule::always(Statement::VerdictMap(vec![Selector::Source(family)], name("nodes", family))));
         let of_client = [!is_pod(Selector::Source, family), Match::destination(network)];
-        rules.push(Rule::new(of_client, [Statement::VerdictMap(vec![NODE], "senders".to_owned())]));
+        let to_device =
+            [has_bits(DEVICE_BIT), Match::member([Selector::Source(family)], name("remote-ends", family))];
+        for admitted in [of_client, to_device] {
+            rules.push(Rule::new(admitted, [Statement::VerdictMap(vec![NODE], "senders".to_owned())]));
+        }
     }
     rules.push(Rule::new([], [Statement::Counter, DROP]));
     let from_link = |statement: Statement| [Rule::new([Match::input(LINK)], [statement])];
@@ -148,7 +153,8 @@ fn arrivals(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
 /// Marks requests for their pod's node, and replies for the node that the client has reached. A first packet that stays
 /// unmarked takes the mesh's route, where it gets source NAT and its connection loses [`PRESERVE`].
 fn departures(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
-    let (mut departure, mut request) = (Vec::new(), Vec::new());
+    let (mut departure, mut request) =
+        (vec![Rule::new([has_bits(DEVICE_BIT)], [mark_entry_node()])], Vec::new());
     for &(family, _) in own {
         let to_pod = || is_pod(Selector::Destination, family);
         departure.push(Rule::new([!to_pod()], [mark_entry_node()]));
