@@ -28,6 +28,7 @@ BgpPeers CronJobs DaemonSets Deployments Ingresses IngressClasses Jobs MeshPeers
 ClusterNetworkPolicy Complete ContainerCreating Egress Hostname Ingress InvalidImageName Lease Linux NetworkPolicy
 Node Normal Pod PodInitializing ReplicaSet Service Services Suspended VipAddress VipConfig VipGateway VipNetwork Warning
 ClusterFirstWithHostNet ContainersReady FailedToRetrieveImagePullSecret No OutOf ReadWriteOncePod
+Upgrade
 ClusterRoleBinding ConfigMap Forbid Liveness Port Readiness RoleBinding RollingUpdate RunContainerError Secret
 ServiceAccount Startup Vip
 """.split()

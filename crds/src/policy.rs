@@ -22,6 +22,7 @@
 //! and does not start, until its node's state lists it. A pod without the mark does not wait for that.
 
 mod cluster;
+mod domain;
 mod fence;
 mod id;
 mod node;
@@ -35,6 +36,7 @@ pub use cluster::{
     ClusterNetworkPolicy, ClusterNetworkPolicySpec, ClusterNetworkPolicyStatus, ClusterPeer, ClusterPort,
     ClusterPortMatch, ClusterPortRange, ClusterProtocol, ClusterRule, NamespacedPods,
 };
+pub use domain::DomainName;
 pub use fence::Fence;
 pub use id::Id;
 pub use node::{

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::Context as _;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use litek8s_dns::{Clients, Config, Dns};
+use litek8s_dns::{AnswerObserver, Clients, Config, Dns};
 use litek8s_kubelet::{ClusterDns, fd_store};
+use litek8s_policy::Lookups;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -27,12 +30,33 @@ pub(crate) struct NodeDns {
     descriptors: Option<Vec<OwnedFd>>,
 }
 
+/// Passes answers to the network policies, for their rules with domain names.
+#[derive(Debug)]
+struct PolicyObserver(Lookups);
+
+impl AnswerObserver for PolicyObserver {
+    fn follows(&self, client: IpAddr) -> bool {
+        self.0.follows(client)
+    }
+
+    fn observe(
+        &self,
+        client: IpAddr,
+        names: &[String],
+        addresses: &[IpAddr],
+        ttl: u32,
+    ) -> Option<BoxFuture<'static, ()>> {
+        self.0.record(client, names, addresses, ttl).map(FutureExt::boxed)
+    }
+}
+
 impl NodeDns {
     /// Also returns what the kubelet has to know.
     pub(crate) fn open(
         context: &Context<'_>,
         own_pods: watch::Receiver<Option<BTreeMap<IpAddr, String>>>,
         clients: watch::Receiver<Clients>,
+        lookups: Lookups,
     ) -> anyhow::Result<(Self, ClusterDns)> {
         let (options, state_dir) = (&context.components.dns, &context.options.state_dir);
         let dns = Dns::new(Config {
@@ -45,7 +69,8 @@ impl NodeDns {
         })
         .reachability(context.reachability.clone())
         .own_pods(own_pods)
-        .clients(clients);
+        .clients(clients)
+        .observer(Arc::new(PolicyObserver(lookups)));
         let for_pods = ClusterDns {
             domain: options.cluster_domain.clone(),
             name_servers: dns.name_servers(),

@@ -47,6 +47,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     if pods::is_saved_by_earlier_release(&context.options.state_dir) {
         enforcer.upgrade_checkpoint();
     }
+    let lookups = enforcer.lookups();
     all.push(Box::new(enforcer));
     let (mut clients, client_gate) = GatewayClients::new(context, mesh.is_some(), vips.client_gateways());
     match context.mode {
@@ -67,7 +68,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             let networks = pods::saved_networks(&context.options.state_dir);
             all.push(Box::new(Forwarding::open(context, networks).context(NEEDS_CAPABILITIES)?));
             let (dns, cluster_dns) =
-                NodeDns::open(context, own_pods.subscribe(), clients.follow(own_pods.subscribe()))?;
+                NodeDns::open(context, own_pods.subscribe(), clients.follow(own_pods.subscribe()), lookups)?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
             let forwards = dns.forwards();
             all.push(Box::new(dns));

@@ -127,9 +127,10 @@ async fn outside_names_go_to_the_hosts_resolver(cluster: &Cluster) -> Result<()>
 }
 
 fn coredns_custom_is_followed_while_it_exists(cluster: &Cluster) -> Result<()> {
-    let data = "--from-literal=home.server=example:53 {\n hosts {\n 192.0.2.77 www.example\n }\n rewrite name a b\n}";
+    let data = "--from-literal=home.server=example:53 {\n hosts {\n 192.0.2.77 www.example\n }\n template IN A\n rewrite name app.example kubernetes.default.svc.cluster.local\n}";
     cluster.kubectl.ok(&["create", "configmap", "-n", "kube-system", "coredns-custom", data])?;
     answers(cluster, "+short www.example", "192.0.2.77")?;
+    answers(cluster, "+short app.example", "kubernetes.default.svc.cluster.local.\n10.43.0.1")?;
     eventually("an event about the plugin that is not followed", || {
         let events = cluster.kubectl.ok(&["get", "events", "-n", "kube-system"])?;
         ensure!(events.contains("home.server, line 5"), "{events}");

@@ -120,7 +120,7 @@ fn her_access_ends_for_good(cluster: &Cluster, files: &Path, take_back: &str) ->
     Ok(())
 }
 
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+pub(super) fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
 }
 

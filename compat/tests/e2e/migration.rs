@@ -48,7 +48,7 @@ fn manifests_and_a_unit_are_checked() -> Result<()> {
         ("edit", "HelmRelease", "network plugin"),
         ("edit", "CronJob old", "only batch/v1"),
         ("edit", "Deployment on-servers", "control-plane=true"),
-        ("edit", "coredns-custom", "rewrite"),
+        ("edit", "coredns-custom", "template"),
         ("edit", "Widget shop/wrong", "integer"),
         ("blocked", "by-queue", "External"),
         ("note", "Service pihole", "are needed for metallb.universe.tf/loadBalancerIPs"),

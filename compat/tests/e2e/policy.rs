@@ -9,6 +9,8 @@
 mod api_service;
 #[path = "policy/chart.rs"]
 mod chart;
+#[path = "policy/domain_names.rs"]
+mod domain_names;
 #[path = "policy/explain.rs"]
 mod explain;
 #[path = "policy/hand_over.rs"]
@@ -51,6 +53,7 @@ async fn rules_mean_what_upstream_says_and_report_where_they_hold() -> Result<()
             ("open connections", rules::a_change_ends_the_connections_that_it_forbids_and_no_others),
             ("forged sources", rules::a_pod_cannot_send_as_another),
             ("tiers", rules::cluster_policies_are_asked_before_and_after),
+            ("domain names", domain_names::an_address_is_allowed_for_the_pod_that_looked_it_up),
             ("audit", reports::an_audited_policy_counts_and_drops_nothing),
             ("status", reports::the_status_counts_only_nodes_that_acknowledged),
             ("too large", reports::a_policy_that_is_too_large_harms_no_other),
@@ -75,6 +78,7 @@ async fn policies_hold_on_every_path() -> Result<()> {
             ("gateways", paths::egress_through_a_gateway_is_judged_by_its_destination),
             ("required egress", api_service::required_egress_leaves_the_api_open),
             ("explain", explain::the_answer_is_what_packets_do),
+            ("a trusted LAN", paths::plain_routing_changes_no_verdict),
             ("relays", paths::a_relay_changes_no_verdict),
         ],
     )

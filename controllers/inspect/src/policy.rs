@@ -33,7 +33,7 @@ pub struct ExplainPolicy {
     /// The source: a pod as [NAMESPACE/]NAME, a workload such as deploy/NAME, node/NAME,
     /// meshpeer/NAME, or an IP address
     pub from: String,
-    /// The destination: any form that the source can have, or a Service as svc/[NAMESPACE/]NAME
+    /// The destination: any form that the source can have, a Service as svc/[NAMESPACE/]NAME, or a domain name
     pub to: String,
     /// A port number or name, optionally followed by /tcp (the default), /udp or /sctp; or icmp
     pub port: String,
@@ -67,8 +67,9 @@ pub fn explain_policy(options: ExplainPolicy) -> BoxFuture<'static, anyhow::Resu
             }
             input => input.map_err(read_failed)?,
         };
-        let model = Model::new(&cluster);
-        let flows = resolve::flows(&snapshot, &model, namespace, [&options.from, &options.to], &port)?;
+        let mut model = Model::new(&cluster);
+        let to = resolve::look_up(&snapshot, &mut model, namespace, &options.to);
+        let flows = resolve::flows(&snapshot, &model, namespace, [&options.from, &to], &port)?;
         print(options.output, &answer::answer(&snapshot, &model, &flows))
     })
 }

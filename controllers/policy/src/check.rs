@@ -16,7 +16,7 @@ const QUOTED: usize = 64;
 /// Why a policy is not enforced as it is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// `Invalid` or `TooLarge`.
+    /// `Invalid`, `TooLarge` or `DomainNamesUnsupported`.
     pub reason: &'static str,
     /// The field, what is wrong with it, and what is enforced instead.
     pub message: String,
@@ -99,6 +99,10 @@ pub(crate) fn cluster_rule(rule: &ClusterRule, egress: bool, index: usize) -> Op
     let error = at(".action", one_of(&rule.action, &["Accept", "Deny", "Pass"]))
         .and(at(field, require(!peers.is_empty(), "needs at least one peer")))
         .and(each(field, peers, |peer| cluster_peer(peer, egress)))
+        .and(each(field, peers, |peer| {
+            let is_allowed = rule.action == "Accept" || peer.domain_names().next().is_none();
+            at(".domainNames", require(is_allowed, "is supported only in Accept rules"))
+        }))
         .and(each(".protocols", &rule.protocols, cluster_protocol))
         .err()?;
     let effect =
@@ -108,15 +112,26 @@ pub(crate) fn cluster_rule(rule: &ClusterRule, egress: bool, index: usize) -> Op
 
 fn cluster_peer(peer: &ClusterPeer, is_destination: bool) -> Checked {
     let pods = usize::from(peer.namespaces.is_some()) + usize::from(peer.pods.is_some());
-    let others = usize::from(peer.nodes.is_some()) + usize::from(peer.networks.is_some());
+    let (cidrs, names) = (Vec::from_iter(peer.cidrs()), Vec::from_iter(peer.domain_names()));
+    let has_both_lists = !cidrs.is_empty() && !names.is_empty();
+    let others = usize::from(peer.nodes.is_some())
+        + usize::from(peer.networks.is_some())
+        + usize::from(has_both_lists);
     if is_destination {
-        require(pods + others == 1, "needs exactly one of namespaces, pods, nodes and networks")?;
+        require(
+            pods + others == 1,
+            "needs exactly one of namespaces, pods, nodes, networks and domainNames",
+        )?;
     } else {
         require(pods == 1 && others == 0, "needs exactly one of namespaces and pods")?;
     }
     at(".namespaces", peer.namespaces.as_ref().map_or(Ok(()), selector))?;
     at(".nodes", peer.nodes.as_ref().map_or(Ok(()), selector))?;
-    each(".networks", list(&peer.networks), |text| network(text))?;
+    each(".networks", &cidrs, |text| network(text))?;
+    each(".domainNames", &names, |name| {
+        let problem = format!("{} is not a name such as example.org or *.example.org", quote(name.as_str()));
+        require(name.is_valid(), &problem)
+    })?;
     let Some(pods) = &peer.pods else { return Ok(()) };
     at(".pods.namespaceSelector", selector(&pods.namespace_selector))?;
     at(".pods.podSelector", selector(&pods.pod_selector))

@@ -23,7 +23,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use litek8s_crds::policy::{ClusterNetworkPolicy, Fence, Id, NodePolicy, PolicyRef};
 
 use crate::api_service::{self, ApiService};
-use crate::objects;
+use crate::{domain_names, objects};
 use index::{Endpoint, Index, Key, NO_NAMESPACE};
 pub use ledger::Write;
 use lower::Lowered;
@@ -55,6 +55,8 @@ pub struct Compiler {
     api_service: ApiService,
     /// The nodes that choose the server for the Service `kubernetes` themselves.
     redirecting: BTreeSet<String>,
+    /// The nodes that cannot enforce domain names, and why.
+    without_domain_names: BTreeMap<String, &'static str>,
     /// The pods of each node that are not admitted yet.
     waiting: BTreeMap<String, Vec<Key>>,
     dirty: BTreeSet<String>,
@@ -101,12 +103,14 @@ impl Compiler {
             Endpoint { labels, addresses: objects::node_peer_addresses(node), ..Endpoint::default() };
         self.put_node(objects::name(&node.metadata), Some(endpoint), is_ready);
         self.set_redirecting(objects::name(&node.metadata), api_service::is_redirected_by(node));
+        self.set_domain_name_obstacle(objects::name(&node.metadata), domain_names::obstacle(node));
     }
 
     /// A node was deleted.
     pub fn remove_node(&mut self, node: &Node) {
         self.put_node(objects::name(&node.metadata), None, false);
         self.set_redirecting(objects::name(&node.metadata), false);
+        self.set_domain_name_obstacle(objects::name(&node.metadata), None);
     }
 
     /// The Service `kube-system/kube-dns` changed. If it has no selector, its addresses count as those of CoreDNS.

@@ -8,6 +8,7 @@ pub mod api_service;
 mod check;
 mod cluster;
 mod compiler;
+mod domain_names;
 pub mod model;
 mod objects;
 pub mod random;

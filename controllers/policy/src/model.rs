@@ -111,6 +111,7 @@ pub struct Model<'a> {
     pods: BTreeMap<IpAddr, Vec<&'a Pod>>,
     policies: Vec<Policy<NetworkPolicySpec>>,
     cluster_policies: Vec<Policy<&'a ClusterNetworkPolicySpec>>,
+    names: BTreeMap<IpAddr, String>,
 }
 
 impl<'a> Model<'a> {
@@ -122,7 +123,13 @@ impl<'a> Model<'a> {
                 pods.entry(address).or_default().push(pod);
             }
         }
-        let mut model = Model { cluster, pods, policies: Vec::new(), cluster_policies: Vec::new() };
+        let mut model = Model {
+            cluster,
+            pods,
+            policies: Vec::new(),
+            cluster_policies: Vec::new(),
+            names: BTreeMap::new(),
+        };
         for policy in &cluster.policies {
             let (meta, spec) = (&policy.metadata, policy.spec.clone().unwrap_or_default());
             let (source, audit) = (objects::policy_ref(meta), objects::is_audited(meta));
@@ -138,6 +145,16 @@ impl<'a> Model<'a> {
             .cluster_policies
             .sort_by_key(|policy| (policy.spec.priority.clamp(0, 1000), policy.source.clone()));
         model
+    }
+
+    /// Assumes that clients have received `address` from DNS as an answer for `name`.
+    pub fn assume_lookup(&mut self, name: &str, address: IpAddr) {
+        self.names.insert(address, name.to_owned());
+    }
+
+    /// The name that was assumed for an address.
+    pub fn name_of(&self, address: IpAddr) -> Option<&str> {
+        self.names.get(&address).map(String::as_str)
     }
 
     /// The pod that has this address now, if policies can select it.
@@ -191,7 +208,7 @@ impl<'a> Model<'a> {
         let nodes =
             self.cluster.nodes.iter().filter(|node| objects::node_peer_addresses(node).contains(&address));
         let nodes = nodes.map(|node| node.metadata.labels.clone().unwrap_or_default()).collect();
-        End { address, is_pod: pod.is_some(), workload, nodes }
+        End { address, is_pod: pod.is_some(), workload, nodes, name: self.names.get(&address).cloned() }
     }
 
     fn side(&self, end: &End, traffic: &Traffic<'_>) -> Side {

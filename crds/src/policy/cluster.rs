@@ -7,6 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector};
 use kube::CustomResource;
 use serde::{Deserialize, Serialize};
 
+use super::DomainName;
+
 /// Rules of the cluster's administrator, evaluated before or after the NetworkPolicies of a namespace.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource)]
 #[kube(
@@ -65,20 +67,63 @@ pub struct ClusterRule {
 
 /// A subject or a peer. Exactly one field is set; a peer with none is of a kind that we do not know.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(from = "WrittenPeer", into = "WrittenPeer")]
 pub struct ClusterPeer {
     /// All pods of these namespaces.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespaces: Option<LabelSelector>,
     /// Some pods of some namespaces.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<NamespacedPods>,
     /// The addresses of these nodes; only as a destination.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<LabelSelector>,
-    /// Networks in CIDR notation; only as a destination.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Networks in CIDR notation, and the `domainNames` as [`DomainName::to_entry`] writes them; only as a destination.
     pub networks: Option<Vec<String>>,
+}
+
+impl ClusterPeer {
+    /// The entries of the field `networks` of the object.
+    pub fn cidrs(&self) -> impl Iterator<Item = &String> {
+        self.networks.iter().flatten().filter(|entry| DomainName::from_entry(entry).is_none())
+    }
+
+    /// The entries of its field `domainNames`.
+    pub fn domain_names(&self) -> impl Iterator<Item = DomainName<'_>> {
+        self.networks.iter().flatten().filter_map(|entry| DomainName::from_entry(entry))
+    }
+}
+
+/// A [`ClusterPeer`] as it is in the object.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WrittenPeer {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespaces: Option<LabelSelector>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pods: Option<NamespacedPods>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<LabelSelector>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    networks: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    domain_names: Option<Vec<String>>,
+}
+
+impl From<WrittenPeer> for ClusterPeer {
+    fn from(WrittenPeer { namespaces, pods, nodes, mut networks, domain_names }: WrittenPeer) -> Self {
+        for name in domain_names.iter().flatten() {
+            networks.get_or_insert_default().push(DomainName::new(name).to_entry());
+        }
+        Self { namespaces, pods, nodes, networks }
+    }
+}
+
+impl From<ClusterPeer> for WrittenPeer {
+    fn from(peer: ClusterPeer) -> Self {
+        let cidrs: Vec<String> = peer.cidrs().cloned().collect();
+        let names: Vec<String> = peer.domain_names().map(|name| name.as_str().to_owned()).collect();
+        let networks = (peer.networks.is_some() && (names.is_empty() || !cidrs.is_empty())).then_some(cidrs);
+        let domain_names = (!names.is_empty()).then_some(names);
+        Self { namespaces: peer.namespaces, pods: peer.pods, nodes: peer.nodes, networks, domain_names }
+    }
 }
 
 /// The pods that both selectors take.

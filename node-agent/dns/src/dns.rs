@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context;
 use futures::future::BoxFuture;
@@ -22,7 +23,7 @@ use crate::resolver::Resolver;
 use crate::sockets::Sockets;
 use crate::view::View;
 use crate::zone::Zone;
-use crate::{DnsOptions, checkpoint, follow, server};
+use crate::{AnswerObserver, DnsOptions, checkpoint, follow, server};
 
 /// What a node's DNS is built from.
 pub struct Config {
@@ -50,6 +51,7 @@ pub struct Dns {
     reachability: watch::Receiver<Reachability>,
     own_pods: watch::Receiver<Option<OwnPods>>,
     clients: watch::Receiver<Clients>,
+    observer: Option<Arc<dyn AnswerObserver>>,
 }
 
 impl Dns {
@@ -65,6 +67,7 @@ impl Dns {
             reachability: watch::Sender::default().subscribe(),
             own_pods: watch::Sender::default().subscribe(),
             clients: watch::Sender::default().subscribe(),
+            observer: None,
         }
     }
 
@@ -85,6 +88,12 @@ impl Dns {
     #[must_use]
     pub fn clients(self, clients: watch::Receiver<Clients>) -> Self {
         Self { clients, ..self }
+    }
+
+    /// Shows the addresses in each answer to `observer` before the answer is sent.
+    #[must_use]
+    pub fn observer(self, observer: Arc<dyn AnswerObserver>) -> Self {
+        Self { observer: Some(observer), ..self }
     }
 
     /// What to keep open so that queries wait while no agent runs.
@@ -134,6 +143,7 @@ impl Dns {
             reachability,
             own_pods,
             clients,
+            observer,
         } = self;
         let metrics = metrics.register(Metrics::new);
         let checkpoint = checkpoint::file(&state_dir);
@@ -155,8 +165,9 @@ impl Dns {
                 let zone =
                     Zone::new(domain).with_context(|| format!("{domain:?} is not a valid cluster domain"))?;
                 let forwarder = Forwarder::new(options.resolv_conf.clone(), metrics.clone());
-                let resolver =
-                    Resolver::new(zone, changes.clone(), forwarder, metrics.clone()).clients(clients);
+                let resolver = Resolver::new(zone, changes.clone(), forwarder, metrics.clone())
+                    .clients(clients)
+                    .observer(observer);
                 let link = DnsLink::open(&Netns::current()?, namespace, bridge)?;
                 let (file, view) = (checkpoint.clone(), changes.clone());
                 client.diagnostics().register(move || checkpoint::diagnose(&file, &view.borrow()));

@@ -53,7 +53,13 @@ pub(crate) fn view() -> View {
     ])));
     let addresses = json!([{"type": "InternalIP", "address": "192.0.2.1"}]);
     view.nodes.apply(&listed(json!([{"metadata": {"name": "node-1"}, "status": {"addresses": addresses}}])));
-    let hosts = [("hosts".to_owned(), "192.0.2.7 nas.example".to_owned())];
-    view.settings = Settings::parse(&hosts.into(), "cluster.local", &[]).unwrap();
+    let rewrites = "app.example web.ns.svc.cluster.local\n*.apps.example db.ns.svc.cluster.local\n*.cdn.example a.cdn.example";
+    let data = [("hosts", "192.0.2.7 nas.example"), ("rewrites", rewrites)];
+    view.settings = Settings::parse(
+        &data.map(|(key, text)| (key.to_owned(), text.to_owned())).into(),
+        "cluster.local",
+        &[],
+    )
+    .unwrap();
     view
 }

@@ -115,6 +115,13 @@ impl Forwarder {
         Question::new(request, name, servers, None)
     }
 
+    /// The host's search domains, which pods inherit.
+    pub(crate) fn search_domains(&self, view: &View) -> Arc<[String]> {
+        let mut host = lock(&self.host);
+        host.servers(view.own_addresses(), Instant::now());
+        host.search.clone()
+    }
+
     pub(crate) fn cached(&self, question: &Question) -> Option<Answer> {
         let now = Instant::now();
         Some(lock(&self.cache).get(question, now)?.answer(&question.query.name, now))

@@ -1,4 +1,4 @@
-//! Cluster DNS, answered on every node: Kubernetes' DNS specification 1.1.0, node names and static hosts. All other
+//! Cluster DNS, answered on every node: Kubernetes' DNS specification 1.1.0, node names, static hosts and rewrites. All other
 //! names are forwarded.
 //!
 //! ```text
@@ -26,6 +26,7 @@ mod clients;
 mod forward;
 mod message;
 mod name;
+mod observer;
 mod resolver;
 mod zone;
 
@@ -40,6 +41,7 @@ mod fixtures;
 
 pub use clients::{Clients, Forwarding};
 pub use dns::{Config, Dns, cleanup};
+pub use observer::AnswerObserver;
 pub use options::DnsOptions;
 pub use relay::Relay;
 pub use settings::corefile::check_coredns_custom;

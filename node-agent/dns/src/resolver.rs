@@ -1,8 +1,10 @@
 //! Turns a query into its response: at once from the view or the cache, or later.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::sync::watch;
@@ -12,6 +14,8 @@ use crate::clients::{Clients, Forwarding};
 use crate::forward::{Forwarder, Question};
 use crate::message::{self, Answer, Parsed, Request, Transport};
 use crate::metrics::{Metrics, Source};
+use crate::name;
+use crate::observer::{self, AnswerObserver};
 use crate::settings::Servers;
 use crate::view::{Origin, View};
 use crate::zone::{MAX_ALIASES, Resolution, Zone};
@@ -30,6 +34,7 @@ pub(crate) struct Resolver {
     clients: watch::Receiver<Clients>,
     /// The servers of the cluster's zone, if the view does not have it.
     relay_to: Option<Servers>,
+    observer: Option<Arc<dyn AnswerObserver>>,
     list_deadline: Instant,
     pub(crate) metrics: Metrics,
 }
@@ -60,11 +65,15 @@ impl Resolver {
         metrics: Metrics,
     ) -> Self {
         let (clients, list_deadline) = (watch::Sender::default().subscribe(), Instant::now() + LIST_TIMEOUT);
-        Self { zone, view, forwarder, clients, relay_to: None, list_deadline, metrics }
+        Self { zone, view, forwarder, clients, relay_to: None, observer: None, list_deadline, metrics }
     }
 
     pub(crate) fn clients(self, clients: watch::Receiver<Clients>) -> Self {
         Self { clients, ..self }
+    }
+
+    pub(crate) fn observer(self, observer: Option<Arc<dyn AnswerObserver>>) -> Self {
+        Self { observer, ..self }
     }
 
     pub(crate) fn relay_to(self, cluster: Servers) -> Self {
@@ -86,8 +95,10 @@ impl Resolver {
                 envelope.respond(query, code.into(), response);
             }
             Parsed::Request(request) => match self.step(client, &request) {
-                Step::Done(source, answer) => self.respond(request, source, answer, response),
-                Step::AwaitList | Step::AwaitClient | Step::Relay(_) | Step::Forward(..) => {
+                Step::Done(source, answer) if self.report(client, &request, &answer).is_none() => {
+                    self.respond(request, source, answer, response);
+                }
+                Step::Done(..) | Step::AwaitList | Step::AwaitClient | Step::Relay(_) | Step::Forward(..) => {
                     return Outcome::Deferred(request);
                 }
             },
@@ -118,7 +129,25 @@ impl Resolver {
                 },
             }
         };
+        if let Some(observed) = self.report(client, &request, &answer) {
+            observed.await;
+        }
         self.respond(request, source, answer, response);
+    }
+
+    fn report(&self, client: IpAddr, request: &Request, answer: &Answer) -> Option<BoxFuture<'static, ()>> {
+        observer::report(self.observer.as_deref()?, client, &request.query, answer)
+    }
+
+    /// Whether a client's search list has put one of the host's domains after a rewritten name. Denying that at once lets
+    /// the client go on to the name itself, also while the host's resolvers do not answer.
+    fn is_searched_rewrite(&self, view: &View, name: &Name) -> bool {
+        if !view.settings.has_rewrites() && !view.custom.has_rewrites() {
+            return false;
+        }
+        let (text, domains) = (name::text(name), self.forwarder.search_domains(view));
+        let mut prefixes = domains.iter().filter_map(|domain| name::relative(&text, domain));
+        prefixes.any(|prefix| view.settings.rewrite_of(prefix, &view.custom).is_some())
     }
 
     /// For a request that has no room to wait.
@@ -146,6 +175,11 @@ impl Resolver {
             Resolution::Denied(answer, Origin::Checkpoint) => Step::Done(Source::Cluster, answer),
             Resolution::Denied(_, Origin::Nothing) => {
                 Step::Done(Source::Cluster, ResponseCode::ServFail.into())
+            }
+            Resolution::Forward { aliases, name }
+                if aliases.is_empty() && self.is_searched_rewrite(&view, &name) =>
+            {
+                Step::Done(Source::Cluster, ResponseCode::NXDomain.into())
             }
             Resolution::Forward { aliases, name } => {
                 let question = match forwarding {

@@ -1,4 +1,4 @@
-//! The ConfigMap `kube-system/litek8s-dns`: forwarders by zone, and static hosts. Pure.
+//! The ConfigMap `kube-system/litek8s-dns`: forwarders by zone, static hosts, and rewrites. Pure.
 
 pub(crate) mod corefile;
 
@@ -19,6 +19,7 @@ pub(crate) const NAME: &str = "litek8s-dns";
 const MAX_ZONES: usize = 256;
 pub(crate) const MAX_SERVERS: usize = 8;
 const MAX_HOSTS: usize = 10_000;
+const MAX_REWRITES: usize = 1000;
 const MAX_HOST_ADDRESSES: usize = 64;
 /// The most characters of the user's text that an error repeats.
 const MAX_QUOTED: usize = 80;
@@ -31,12 +32,15 @@ pub(crate) struct Settings {
     /// By zone. Those of the root replace the host's resolvers.
     forwarders: BTreeMap<String, Servers>,
     pub(crate) hosts: Index<Host>,
+    /// The name that answers for each of these names. `*.DOMAIN` stands for all names below a domain.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    rewrites: BTreeMap<String, String>,
 }
 
 /// The first mistake in the ConfigMap.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SettingsError {
-    #[error("unknown key {0}: the keys are \"forwarders\" and \"hosts\"")]
+    #[error("unknown key {0}: the keys are \"forwarders\", \"hosts\" and \"rewrites\"")]
     UnknownKey(String),
     #[error("{key}, line {line}: {problem}")]
     Line { key: &'static str, line: usize, problem: String },
@@ -49,7 +53,9 @@ impl Settings {
         domain: &str,
         own: &[IpAddr],
     ) -> Result<Self, SettingsError> {
-        if let Some(key) = data.keys().find(|key| !matches!(key.as_str(), "forwarders" | "hosts")) {
+        if let Some(key) =
+            data.keys().find(|key| !matches!(key.as_str(), "forwarders" | "hosts" | "rewrites"))
+        {
             return Err(SettingsError::UnknownKey(quoted(key)));
         }
         let (mut forwarders, mut hosts) = (BTreeMap::new(), BTreeMap::new());
@@ -57,7 +63,24 @@ impl Settings {
             add_forwarder(&mut forwarders, zone, servers, domain, own)
         })?;
         each_line(data, "hosts", |address, names| add_host(&mut hosts, address, names, domain))?;
-        Ok(Self { forwarders, hosts: hosts.into() })
+        let mut rewrites = BTreeMap::new();
+        each_line(data, "rewrites", |name, targets| add_rewrite(&mut rewrites, name, targets, domain))?;
+        Ok(Self { forwarders, hosts: hosts.into(), rewrites })
+    }
+
+    pub(crate) fn has_rewrites(&self) -> bool {
+        !self.rewrites.is_empty()
+    }
+
+    /// The name that answers for `name`, here or else in `fallback`. The most specific entry counts.
+    pub(crate) fn rewrite_of<'a>(&'a self, name: &str, fallback: &'a Self) -> Option<&'a str> {
+        if !self.has_rewrites() && !fallback.has_rewrites() {
+            return None;
+        }
+        let wildcards = name::ancestors(name).skip(1).map(|domain| format!("*.{domain}"));
+        let mut keys = [name.to_owned()].into_iter().chain(wildcards);
+        let target = keys.find_map(|key| self.rewrites.get(&key).or_else(|| fallback.rewrites.get(&key)));
+        target.map(String::as_str).filter(|target| *target != name)
     }
 
     /// The forwarders of the smallest zone that contains the name, here or else in `fallback`.
@@ -160,6 +183,32 @@ fn add_host(
     Ok(())
 }
 
+fn add_rewrite(
+    rewrites: &mut BTreeMap<String, String>,
+    name: &str,
+    targets: &[&str],
+    domain: &str,
+) -> Result<(), String> {
+    let [target] = targets else {
+        return Err(format!("write a name and its target, such as \"app.example web.shop.svc.{domain}\""));
+    };
+    let key = match name.strip_prefix("*.") {
+        Some(parent) => format!("*.{}", outside_name(parent, domain)?),
+        None => outside_name(name, domain)?,
+    };
+    let Some(target) = name::normalize(target).filter(|_| target.parse::<IpAddr>().is_err()) else {
+        return Err(format!("{} is not a domain name: for an address, use \"hosts\"", quoted(target)));
+    };
+    if rewrites.contains_key(&key) {
+        return Err(format!("{} is already rewritten", quoted(name)));
+    }
+    if rewrites.len() == MAX_REWRITES {
+        return Err(format!("there are more than {MAX_REWRITES} rewrites"));
+    }
+    rewrites.insert(key, target);
+    Ok(())
+}
+
 fn outside_name(text: &str, domain: &str) -> Result<String, String> {
     match name::normalize(text) {
         Some(name) if name::relative(&name, domain).is_some() => {
@@ -226,6 +275,10 @@ mod tests {
             ("forwarders", "svc.cluster.local 192.0.2.1", "is in the cluster's zone"),
             ("hosts", "nas 192.0.2.7", "hosts, line 1: write an address and its names"),
             ("hosts", "192.0.2.7 *.example", "\"*.example\" is not a domain name"),
+            ("rewrites", "app.example", "rewrites, line 1: write a name and its target"),
+            ("rewrites", "app.example 192.0.2.7", "for an address, use \"hosts\""),
+            ("rewrites", "a.*.example b", "is not a domain name"),
+            ("rewrites", "a b\nA. c", "line 2: \"A.\" is already rewritten"),
             ("hosts", &many, "line 10001: there are more than 10000 names"),
         ];
         for (key, text, expected) in cases {
@@ -239,7 +292,7 @@ mod tests {
 
         #[test]
         fn any_text_is_accepted_or_refused_briefly(
-            key in "forwarders|hosts",
+            key in "forwarders|hosts|rewrites",
             text in r"((192\.0\.2\.[0-9]{1,3}|\[?fd00::[0-9]\]?|[a-c.]{1,70}|\PC{0,99})(:[0-9]{1,6})?[ \n#]){0,6}",
         ) {
             match parse(&key, &text) {

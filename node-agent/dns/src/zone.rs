@@ -1,4 +1,4 @@
-//! The names that a node answers itself: the cluster's zone, nodes, static hosts, and the reverse names of their
+//! The names that a node answers itself: the cluster's zone, nodes, static hosts, rewrites, and the reverse names of their
 //! addresses. Pure. A name in the cluster's zone is never forwarded.
 
 mod reverse;
@@ -135,7 +135,32 @@ impl Zone {
 
     fn find(&self, lookup: Lookup<'_>) -> Found {
         let text = name::text(lookup.name);
-        let Some(relative) = name::relative(&text, &self.domain) else { return lookup.outside(&text) };
+        match name::relative(&text, &self.domain) {
+            Some(relative) => self.inside(lookup, relative),
+            None => match lookup.outside(&text) {
+                Found::Outside if self.is_searched(lookup, &text) => Found::NoName(Origin::Listed),
+                found @ (Found::Records(..) | Found::Alias(_) | Found::NoName(_) | Found::Outside) => found,
+            },
+        }
+    }
+
+    /// Whether a client's search list has put another domain after the full name of a Service or pod, as in
+    /// `db.shop.svc.cluster.local.home.example`. Forwarding that would make the name depend on the host's resolvers.
+    fn is_searched(&self, lookup: Lookup<'_>, text: &str) -> bool {
+        text.match_indices(self.domain.as_str()).any(|(at, _)| {
+            let (before, after) = (&text[..at], &text[at + self.domain.len()..]);
+            let relative = before
+                .strip_suffix('.')
+                .filter(|relative| relative.ends_with(".svc") || relative.ends_with(".pod"));
+            // Another domain than the usual one may be the beginning of a real name.
+            let is_ours = |relative| {
+                self.domain.ends_with(".local") || !matches!(self.inside(lookup, relative), Found::NoName(_))
+            };
+            after.starts_with('.') && relative.is_some_and(is_ours)
+        })
+    }
+
+    fn inside(&self, lookup: Lookup<'_>, relative: &str) -> Found {
         match relative.rsplit_once('.').unwrap_or(("", relative)) {
             ("", "") => lookup.records([self.soa.data.clone(), RData::NS(NS(self.name_server.clone()))]),
             ("", "dns-version") => lookup.records(TXT::try_from(SCHEMA_VERSION.to_owned()).map(RData::TXT)),
@@ -179,23 +204,21 @@ impl Lookup<'_> {
         }
     }
 
-    /// Only the addresses of a node or a static host are ours. Its other records may exist elsewhere.
+    /// Only the addresses of a node, a static host or a rewritten name are ours. Its other records may exist elsewhere.
     fn outside(self, text: &str) -> Found {
         if self.type_ == RecordType::PTR {
             return reverse::find(self);
         }
-        match self
-            .view
-            .settings
-            .hosts
-            .get(text)
-            .or_else(|| self.view.custom.hosts.get(text))
-            .or_else(|| self.view.nodes.index.get(text))
-        {
-            Some(host) if self.wants(RecordType::A) || self.wants(RecordType::AAAA) => {
-                self.addresses(host.0.iter().copied())
-            }
-            _ => Found::Outside,
+        if !self.wants(RecordType::A) && !self.wants(RecordType::AAAA) {
+            return Found::Outside;
+        }
+        let View { settings, custom, nodes, .. } = self.view;
+        match settings.hosts.get(text).or_else(|| custom.hosts.get(text)).or_else(|| nodes.index.get(text)) {
+            Some(host) => self.addresses(host.0.iter().copied()),
+            None => settings
+                .rewrite_of(text, custom)
+                .and_then(|target| name::join([target]))
+                .map_or(Found::Outside, Found::Alias),
         }
     }
 }

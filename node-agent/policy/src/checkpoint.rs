@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::compile::digest;
+use crate::lookups;
 use crate::orphans::checkpoint::OrphanCheckpoint;
 
 const FILE: &str = "network-policy.json";
@@ -49,6 +50,7 @@ impl GatewayPods {
 pub(crate) struct Checkpoints {
     pub(crate) rules: Checkpoint,
     pub(crate) orphans: OrphanCheckpoint,
+    pub(crate) lookups: Checkpoint,
     gateways: Checkpoint,
 }
 
@@ -57,6 +59,7 @@ impl Checkpoints {
         Self {
             rules: Checkpoint::new(state_dir, FILE),
             orphans: OrphanCheckpoint::new(state_dir),
+            lookups: lookups::checkpoint(state_dir),
             gateways: Checkpoint::new(state_dir, GATEWAYS_FILE),
         }
     }
@@ -95,7 +98,11 @@ impl Checkpoints {
     }
 
     pub(crate) fn remove(&self) -> io::Result<()> {
-        self.rules.remove().and(self.gateways.remove()).and(self.orphans.save(Vec::new()))
+        self.rules
+            .remove()
+            .and(self.gateways.remove())
+            .and(self.lookups.remove())
+            .and(self.orphans.save(Vec::new()))
     }
 }
 

@@ -11,7 +11,9 @@
 //! The tables stay in force while no agent runs. `docs/internals/dataplane.md` describes them.
 
 mod attachment;
+mod book;
 mod compile;
+mod lookups;
 mod orphans;
 mod view;
 
@@ -31,5 +33,6 @@ mod fixtures;
 
 pub use attachment::Attachment;
 pub use gate::Gate;
+pub use lookups::Lookups;
 pub use options::PolicyOptions;
 pub use run::{Config, Enforcer};

@@ -1,5 +1,6 @@
 //! The component: it starts the task that keeps the tables, and the tasks beside it.
 
+mod lookups;
 mod pass;
 mod saved;
 mod task;
@@ -22,7 +23,9 @@ use crate::checkpoint::Checkpoints;
 use crate::dataplane::{Dataplane, LOG_GROUP};
 use crate::gate::{Applied, Attachments};
 use crate::metrics::{PacketCounters, PolicyMetrics};
-use crate::{Gate, ack, drop_log, sweep};
+use crate::view::View;
+use crate::{Gate, Lookups, ack, drop_log, sweep};
+use lookups::LookupSchedule;
 use saved::Saved;
 use task::{Outputs, Task};
 
@@ -46,6 +49,7 @@ pub struct Enforcer {
     attachments: watch::Receiver<Option<Attachments>>,
     applied: watch::Sender<Applied>,
     max_downtime: Option<Duration>,
+    lookups: Lookups,
 }
 
 impl Enforcer {
@@ -58,7 +62,20 @@ impl Enforcer {
         } else {
             Gate::OPEN
         };
-        (Self { config, attachments, applied, max_downtime: None }, gate)
+        let lookups = Lookups::default();
+        // The DNS server answers the queries that have waited for this agent before the first pass is done.
+        if config.enabled
+            && lookups.load(&config.state_dir)
+            && let Ok(Some(rules)) = Checkpoints::new(&config.state_dir).load()
+        {
+            lookups.views().send_replace(Arc::new(View::new(Arc::new(rules), &[])));
+        }
+        (Self { config, attachments, applied, max_downtime: None, lookups }, gate)
+    }
+
+    /// Where the node's DNS server has to report its answers, for rules with domain names.
+    pub fn lookups(&self) -> Lookups {
+        self.lookups.clone()
     }
 
     /// Ignores the saved policies after the machine was off for longer than this. Pods then wait for a server.
@@ -102,8 +119,13 @@ impl Enforcer {
     }
 
     async fn enforce(self, shutdown: &CancellationToken) -> anyhow::Result<()> {
-        let Self { config: Config { state_dir, client, metrics, .. }, attachments, applied, max_downtime } =
-            self;
+        let Self {
+            config: Config { state_dir, client, metrics, .. },
+            attachments,
+            applied,
+            max_downtime,
+            lookups,
+        } = self;
         let netns = Arc::new(Netns::current()?);
         let mut dataplane = Dataplane::open(&netns)?;
         let has_table = dataplane.counters().is_ok_and(|chains| !chains.is_empty());
@@ -124,7 +146,8 @@ impl Enforcer {
 
         let outputs = Outputs {
             applied,
-            views: watch::Sender::default(),
+            views: lookups.views().clone(),
+            lookups: LookupSchedule::new(lookups),
             sweep: Arc::new(Notify::new()),
             acks: watch::Sender::new(None),
             states: watch::Sender::default(),
@@ -137,6 +160,7 @@ impl Enforcer {
         let drops = OptionFuture::from(log.map(|log| drop_log::run(log, outputs.applied.subscribe())));
         let stopped = shutdown.child_token();
         let saves = checkpoints.run(outputs.states.subscribe(), outputs.gateways.subscribe(), &stopped);
+        let saves_lookups = checkpoints.lookups.run(outputs.lookups.saved.subscribe(), |_| (), &stopped);
         let task = Task::new(dataplane, saved, &checkpoints, logs, metrics, outputs);
         let work = async {
             let _stopped = stopped.clone().drop_guard();
@@ -146,7 +170,7 @@ impl Enforcer {
                 () = shutdown.cancelled() => Ok(()),
             }
         };
-        tokio::join!(work, saves).0
+        tokio::join!(work, saves, saves_lookups).0
     }
 }
 

@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use litek8s_crds::policy::{
-    Action, Id, NodeRules, Peers, Policy, Port, Ports, Protocol, Rule, SET_API_ENDPOINTS, SET_API_SERVICE,
-    Tier,
+    Action, DomainName, Id, NodeRules, Peers, Policy, Port, Ports, Protocol, Rule, SET_API_ENDPOINTS,
+    SET_API_SERVICE, Tier,
 };
 use litek8s_nft::protocol;
 
 use crate::Attachment;
+use crate::book::Book;
 
 /// The direction of a connection, seen from a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +78,9 @@ pub(crate) struct View {
     pub(crate) subjects: BTreeMap<IpAddr, Subject>,
     /// The members of each set that are pods of this node.
     local: BTreeMap<Id, BTreeSet<(IpAddr, Option<Port>)>>,
+    /// For each set that stands for domain names: the pairs of a pod's address and an address that this pod has looked up,
+    /// and whether they still admit new connections.
+    pub(crate) resolved: BTreeMap<Id, BTreeMap<(IpAddr, IpAddr), bool>>,
     /// Whether neighbour discovery between pods may pass the forward hook, as it does on a foreign bridge.
     pub(crate) is_bridged: bool,
 }
@@ -105,7 +109,34 @@ impl View {
         });
         let local = local.collect();
         let is_bridged = attachments.is_empty() || attachments.iter().any(|pod| !pod.is_routed);
-        Self { rules, subjects, local, is_bridged }
+        let has_names = |id: &&Id| domain_names(&rules, **id).next().is_some();
+        let resolved = rules.sets.keys().filter(has_names).map(|id| (*id, BTreeMap::new())).collect();
+        Self { rules, subjects, local, resolved, is_bridged }
+    }
+
+    /// Fills the sets that stand for domain names, at a time in seconds since 1970.
+    pub(crate) fn with_lookups(mut self, book: &Book, now: u64) -> Self {
+        for (&client, subject) in &self.subjects {
+            for entry in
+                book.of(&subject.uid).iter().filter(|entry| entry.address.is_ipv4() == client.is_ipv4())
+            {
+                for (set, pairs) in &mut self.resolved {
+                    if domain_names(&self.rules, *set).any(|listed| listed.matches(&entry.name)) {
+                        *pairs.entry((client, entry.address)).or_default() |= entry.expires > now;
+                    }
+                }
+            }
+        }
+        self
+    }
+
+    /// The domain names in the egress rules of the pod with this address.
+    pub(crate) fn domain_names_of(&self, client: IpAddr) -> impl Iterator<Item = DomainName<'_>> {
+        let subject = self.subjects.get(&client).filter(|_| !self.resolved.is_empty());
+        let indexes = subject.into_iter().flat_map(|subject| &subject.policies);
+        let rules = indexes.filter_map(|index| self.rules.policies.get(*index)?.egress.as_ref()).flatten();
+        let sets = rules.flat_map(|rule| &rule.peers).flat_map(|peers| &peers.sets);
+        sets.filter(|set| self.resolved.contains_key(set)).flat_map(|set| domain_names(&self.rules, *set))
     }
 
     /// All members of a set.
@@ -114,7 +145,8 @@ impl View {
         remote.chain(self.local.get(&set).into_iter().flatten()).copied()
     }
 
-    /// Whether this node lets a connection through that it did not begin itself. It is the verdict of the compiled table.
+    /// Whether this node lets a connection through that it did not begin itself. It is the verdict of the compiled table,
+    /// except that an address of a domain name never expires.
     pub(crate) fn allows(&self, flow: Flow) -> bool {
         flow.client == flow.server
             || [Direction::Egress, Direction::Ingress].into_iter().all(|side| self.side_allows(side, flow))
@@ -164,7 +196,7 @@ impl View {
             });
             let matched = rules.find(|(_, rule)| {
                 rule.ports.as_ref().is_none_or(|ports| self.has_port(ports, flow))
-                    && rule.peers.as_ref().is_none_or(|peers| self.has_peer(peers, peer))
+                    && rule.peers.as_ref().is_none_or(|peers| self.has_peer(peers, pod, peer))
             });
             match matched.map(|(policy, rule)| (policy, rule.action)) {
                 Some((_, Action::Accept)) => return None,
@@ -178,8 +210,9 @@ impl View {
         None
     }
 
-    fn has_peer(&self, peers: &Peers, peer: IpAddr) -> bool {
-        peers.sets.iter().any(|set| self.contains(*set, (peer, None)))
+    fn has_peer(&self, peers: &Peers, pod: IpAddr, peer: IpAddr) -> bool {
+        let is_resolved = |set| self.resolved.get(set).is_some_and(|pairs| pairs.contains_key(&(pod, peer)));
+        peers.sets.iter().any(|set| self.contains(*set, (peer, None)) || is_resolved(set))
             || peers.ranges.iter().any(|range| (range.first..=range.last).contains(&peer))
     }
 
@@ -195,6 +228,11 @@ impl View {
         self.local.get(&set).is_some_and(|local| local.contains(&member))
             || self.rules.sets.get(&set).is_some_and(|set| set.addresses.contains(&member))
     }
+}
+
+fn domain_names(rules: &NodeRules, set: Id) -> impl Iterator<Item = DomainName<'_>> {
+    let entries = rules.sets.get(&set).into_iter().flat_map(|set| &set.pods);
+    entries.filter_map(|(entry, _)| DomainName::from_entry(entry))
 }
 
 /// The addresses of the node's pods by UID. What the agent has assigned counts before a status in the API, which may

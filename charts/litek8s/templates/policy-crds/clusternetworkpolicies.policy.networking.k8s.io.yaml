@@ -177,8 +177,10 @@ spec:
                   x-kubernetes-validations:
                   - rule: >-
                       !has(self.protocols) || self.protocols.all(p, !has(p.destinationNamedPort)) ||
-                      self.to.all(peer, !has(peer.networks) && !has(peer.nodes))
-                    message: only pods have named ports; use numbers with networks and nodes
+                      self.to.all(peer, !has(peer.networks) && !has(peer.nodes) && !has(peer.domainNames))
+                    message: only pods have named ports; use numbers with networks, nodes and domainNames
+                  - rule: self.action == 'Accept' || self.to.all(peer, !has(peer.domainNames))
+                    message: domainNames can only be accepted; follow the Accept rule with a rule that denies 0.0.0.0/0 and ::/0
                   properties:
                     name: *name
                     action: *action
@@ -211,6 +213,18 @@ spec:
                               x-kubernetes-validations:
                               - rule: isCIDR(self)
                                 message: must be a network such as 203.0.113.0/24 or 2001:db8::/32
+                          domainNames:
+                            type: array
+                            description: >-
+                              The addresses that the pod has received from the cluster's DNS for these names. Only in an
+                              Accept rule. *.example.org stands for all names below example.org, but not for example.org.
+                            minItems: 1
+                            maxItems: 25
+                            x-kubernetes-list-type: set
+                            items:
+                              type: string
+                              maxLength: 256
+                              pattern: '^(\*\.)?([a-zA-Z0-9]([-a-zA-Z0-9_]*[a-zA-Z0-9])?\.)+[a-zA-Z0-9]([-a-zA-Z0-9_]*[a-zA-Z0-9])?\.?$'
                     protocols: *protocols
           status:
             type: object

@@ -19,7 +19,7 @@ metadata: {name: old}
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: coredns-custom, namespace: kube-system}
-data: {a.override: rewrite name a b}
+data: {a.override: template IN A}
 ---
 apiVersion: example.org/v1
 kind: Widget

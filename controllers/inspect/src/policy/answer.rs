@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use kube::ResourceExt;
+use litek8s_crds::PathKind;
 use litek8s_crds::policy::{PolicyRef, Tier};
 use litek8s_daemon::output::printable;
 use litek8s_policy_compiler::model::{Model, Reason, RuleRef, Side};
@@ -11,6 +12,7 @@ use serde::Serialize;
 
 use super::attachments;
 use super::flow::{Flow, Party};
+use crate::path_kinds::kind;
 use crate::paths::Mesh;
 use crate::snapshot::{Snapshot, describe_gaps};
 
@@ -49,7 +51,7 @@ struct Source {
 #[derive(Debug, Serialize)]
 struct End {
     address: IpAddr,
-    /// `pod NAMESPACE/NAME`, `node NAME`, `MeshPeer NAME`, `the cluster's DNS` or `outside`
+    /// `pod NAMESPACE/NAME`, `node NAME`, `MeshPeer NAME`, `the cluster's DNS`, `outside`, or a domain name
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
@@ -86,6 +88,10 @@ pub(super) fn answer(snapshot: &Snapshot, model: &Model<'_>, flows: &[Flow]) -> 
     }
     let mut notes = notes(snapshot, &connections);
     let ends: Vec<IpAddr> = connections.iter().flat_map(|one| [one.from.address, one.to.address]).collect();
+    notes.extend(ends.iter().find_map(|address| {
+        let name = model.name_of(*address)?;
+        Some(format!("{address} stands for an address that the pod has looked up for {name}; rules with networks may also match the real one"))
+    }));
     notes.extend(snapshot.pods.iter().filter_map(|pod| attachments::note(pod, &ends)));
     let unread = describe_gaps([
         snapshot.cluster_policies.gap(),
@@ -111,7 +117,10 @@ fn explain(snapshot: &Snapshot, model: &Model<'_>, flow: &Flow) -> Explained {
     let (egress, ingress) = (model.judge(sent).egress, model.judge(received).ingress);
     let [client, server] =
         [sent.source, received.destination].map(|address| Party::at(snapshot, model, address));
-    let end = |address, party: Party<'_>| End { address, name: party.name(), node: party.node() };
+    let end = |address, party: Party<'_>| {
+        let name = model.name_of(address).map_or_else(|| party.name(), str::to_owned);
+        End { address, name, node: party.node() }
+    };
     let (from, to) = (end(sent.source, client), end(received.destination, server));
     let entry = flow.entry.as_ref().or(from.node.as_ref().filter(|_| matches!(client, Party::Peer(_))));
     let to_api =
@@ -212,7 +221,15 @@ fn path(snapshot: &Snapshot, from: Option<&String>, to: &End) -> String {
     let ends = mesh.get(source).zip(mesh.get(destination)).filter(|_| to.name.starts_with("pod "));
     let Some(path) = ends.and_then(|(from, to)| mesh.path(from, to)) else {
         let meshed = ends.is_some_and(|(from, _)| from.fact.routes.to(destination).is_some());
-        let over = if meshed { "through the mesh" } else { "over the nodes' network" };
+        let is_routed =
+            ends.and_then(|(from, to)| kind(from, to)).is_some_and(|found| found.kind == PathKind::Routed);
+        let over = if is_routed {
+            "over their trusted LAN"
+        } else if meshed {
+            "through the mesh"
+        } else {
+            "over the nodes' network"
+        };
         return format!("direct, from {source} to {destination} {over}");
     };
     match path.relay.filter(|_| !path.broken) {

@@ -1,10 +1,10 @@
 //! Turns the arguments of `litek8s policy explain` into connections between addresses. Pure.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Pod, Service};
-use litek8s_crds::policy::Port;
+use litek8s_crds::policy::{DomainName, Port};
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::{named_ports, node_addresses, pod_addresses};
 
@@ -14,10 +14,27 @@ use super::port::WantedPort;
 use crate::objects::{controller, is_pod_ready, key};
 use crate::snapshot::Snapshot;
 
+/// Stands for the addresses of a domain name. It is reserved for tests (RFC 2544), so no real host has it.
+const LOOKED_UP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 18, 0, 0));
+
 enum Target<'a> {
     Addresses(Vec<IpAddr>),
     Pod(&'a Pod, Vec<IpAddr>),
     Service(&'a Service),
+}
+
+/// If the destination is a domain name and no pod, tells the model that the client has looked it up, and returns the
+/// address. Any other destination is returned as it is.
+pub(super) fn look_up(snapshot: &Snapshot, model: &mut Model<'_>, namespace: &str, to: &str) -> String {
+    let is_name = DomainName::new(to).is_valid()
+        && !to.starts_with('*')
+        && !to.ends_with(|last: char| last.is_ascii_digit());
+    let is_service = to.trim_end_matches('.').ends_with(".svc") || to.contains(".svc.");
+    if !is_name || is_service || snapshot.pods.named(namespace, to).is_some() {
+        return to.to_owned();
+    }
+    model.assume_lookup(to, LOOKED_UP);
+    LOOKED_UP.to_string()
 }
 
 /// The connections that the arguments stand for: one for each address family and backend.

@@ -55,8 +55,9 @@ fn explain(from: &str, to: &str, port: &str) -> String {
 
 fn explain_in(objects: &Snapshot, from: &str, to: &str, port: &str) -> String {
     let cluster = objects.policy_input().unwrap();
-    let model = Model::new(&cluster);
-    let flows = port.parse().and_then(|port| resolve::flows(objects, &model, "shop", [from, to], &port));
+    let mut model = Model::new(&cluster);
+    let to = resolve::look_up(objects, &mut model, "shop", to);
+    let flows = port.parse().and_then(|port| resolve::flows(objects, &model, "shop", [from, &to], &port));
     flows.map_or_else(|error| error.to_string(), |flows| answer::answer(objects, &model, &flows).to_string())
 }
 
@@ -78,6 +79,18 @@ fn an_answer_names_the_rule_at_each_end_and_the_path() {
     assert!(explain("client", "web", "8080/udp").starts_with("denied"));
     assert!(explain("client", "web", "icmp").starts_with("denied"));
     assert!(explain("node/a", "web", "1").contains("a node always reaches its own pods"));
+}
+
+#[test]
+fn a_domain_name_is_judged_by_the_rules_that_list_it() {
+    let cluster_policies = typed(json!([{"metadata": {"name": "out"}, "spec": {
+        "tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, "egress": [
+            {"action": "Accept", "to": [{"domainNames": ["*.example.org"]}]},
+            {"action": "Deny", "to": [{"networks": ["0.0.0.0/0"]}]}]}}]));
+    let objects = Snapshot { cluster_policies, ..objects() };
+    let allowed = explain_in(&objects, "client", "api.example.org", "443");
+    assert!(allowed.starts_with("allowed: pod shop/client (10.42.1.2) to api.example.org"), "{allowed}");
+    assert!(explain_in(&objects, "client", "example.org", "443").starts_with("denied"));
 }
 
 #[test]

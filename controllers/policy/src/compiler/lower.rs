@@ -6,8 +6,8 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, Network
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use litek8s_crds::policy::{
-    Action, AddressRange, ClusterNetworkPolicy, ClusterPeer, ClusterRule, Id, Peers, Policy, PortRange,
-    Ports, Protocol, Rule, Tier,
+    Action, AddressRange, ClusterNetworkPolicy, ClusterPeer, ClusterRule, DomainName, Id, Peers, Policy,
+    PortRange, Ports, Protocol, Rule, Tier,
 };
 use litek8s_crds::{Operator, Requirement, Selector};
 
@@ -24,6 +24,8 @@ pub(super) struct Lowered {
     pub(super) sets: BTreeMap<Id, SetDefinition>,
     /// Those of which a node needs the members on other nodes too.
     pub(super) peer_sets: BTreeSet<Id>,
+    /// The sets that stand for domain names, with those names. A node fills them from the answers of its DNS server.
+    pub(super) domain_sets: BTreeMap<Id, BTreeSet<String>>,
     pub(super) problems: Vec<Problem>,
 }
 
@@ -32,6 +34,7 @@ pub(super) struct Lowered {
 struct Terms {
     selectors: Vec<SetDefinition>,
     networks: Option<Vec<AddressRange>>,
+    domains: BTreeSet<String>,
     ports: Vec<PortRange>,
     names: Vec<(String, Option<Protocol>)>,
 }
@@ -91,6 +94,7 @@ impl Lowered {
             policy: Policy { source, tier, priority, audit, subjects: id, ingress: None, egress: None },
             sets: [(id, subjects.clone())].into(),
             peer_sets: BTreeSet::new(),
+            domain_sets: BTreeMap::new(),
             problems: Vec::new(),
         }
     }
@@ -155,7 +159,12 @@ impl Lowered {
         let names =
             terms.names.into_iter().map(|name| SetDefinition { port: Some(name), ..named_for.clone() });
         let named = self.name_sets(names, destinations.is_none());
-        let sets = self.name_sets(terms.selectors.into_iter(), true);
+        let mut sets = self.name_sets(terms.selectors.into_iter(), true);
+        if !terms.domains.is_empty() {
+            let id = parts::digest(&terms.domains);
+            sets.push(id);
+            self.domain_sets.insert(id, terms.domains);
+        }
         let peers = Peers { sets, ranges: ranges::merge_addresses(terms.networks.unwrap_or_default()) };
         let ports = Ports { ranges: ranges::merge_ports(terms.ports), named };
         Rule { index, action, peers: (!any_peer).then_some(peers), ports: (!any_port).then_some(ports) }
@@ -203,10 +212,11 @@ fn cluster_terms(rule: &ClusterRule, egress: bool) -> Terms {
     for peer in if egress { &rule.to } else { &rule.from } {
         terms.selectors.extend(cluster_pods(peer));
         terms.selectors.extend(peer.nodes.as_ref().map(|nodes| set(Scope::Nodes, Some(nodes))));
-        if let Some(networks) = &peer.networks {
+        if peer.networks.is_some() {
             // An empty list matches no address.
             terms.networks.get_or_insert_default();
-            networks.iter().for_each(|network| terms.add_network(network, &[]));
+            peer.cidrs().for_each(|network| terms.add_network(network, &[]));
+            terms.domains.extend(peer.domain_names().map(DomainName::to_entry));
         }
     }
     for entry in &rule.protocols {

@@ -4,13 +4,13 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use litek8s_crds::policy::{Id, PolicyRef};
+use litek8s_crds::policy::{Id, Members, PolicyRef};
 
 use super::Compiler;
 use super::index::{Change, Group, NO_NODE};
 use super::lower::Lowered;
 use super::parts::{Content, Item, Part};
-use crate::Problem;
+use crate::{Problem, domain_names};
 
 /// How far a policy is in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,7 +34,8 @@ pub struct PolicyStatus {
 #[derive(Debug)]
 pub(super) struct Compiled {
     lowered: Arc<Lowered>,
-    pub(super) item: Arc<Item>,
+    /// The policy, and the names of its domain sets.
+    pub(super) items: Vec<Arc<Item>>,
     generation: i64,
     nodes: BTreeSet<String>,
 }
@@ -65,7 +66,22 @@ impl Compiler {
                 status.errors.insert(node.clone(), error.clone());
             }
         }
+        if !lowered.domain_sets.is_empty() {
+            status.problems.extend(domain_names::problem(nodes, &self.without_domain_names));
+        }
         Some(status)
+    }
+
+    /// Records why a node cannot enforce domain names, or that it can.
+    pub(super) fn set_domain_name_obstacle(&mut self, node: &str, obstacle: Option<&'static str>) {
+        let before = match obstacle {
+            Some(why) => self.without_domain_names.insert(node.to_owned(), why),
+            None => self.without_domain_names.remove(node),
+        };
+        if before != obstacle {
+            let affected = self.policies.iter().filter(|(_, policy)| !policy.lowered.domain_sets.is_empty());
+            self.status_changes.extend(affected.map(|(source, _)| source.clone()));
+        }
     }
 
     pub(super) fn put_policy(&mut self, lowered: Lowered, generation: i64) {
@@ -79,8 +95,17 @@ impl Compiler {
         // The new sets come first, so that those which the old version shares are not filled again.
         lowered.sets.iter().for_each(|(&id, definition)| self.index.acquire(id, definition));
         self.drop_policy(&source);
-        let item = Item::new(Content::Policy(lowered.policy.clone()));
-        let compiled = Compiled { lowered: Arc::new(lowered), item, generation, nodes: BTreeSet::new() };
+        let names = lowered.domain_sets.iter().map(|(&set, names)| {
+            Content::Members(Members {
+                set,
+                port: None,
+                pods: names.iter().cloned().collect(),
+                addresses: Vec::new(),
+            })
+        });
+        let items =
+            [Content::Policy(lowered.policy.clone())].into_iter().chain(names).map(Item::new).collect();
+        let compiled = Compiled { lowered: Arc::new(lowered), items, generation, nodes: BTreeSet::new() };
         self.policies.insert(source.clone(), compiled);
         self.subjects.entry(subjects).or_default().insert(source.clone());
         for node in self.index.nodes_of(subjects).filter(|node| *node != NO_NODE).cloned().collect::<Vec<_>>()

@@ -61,7 +61,7 @@ impl Compiler {
     fn policy_items(&self, node: &str) -> Vec<Arc<Item>> {
         let assigned = self.views.get(node).into_iter().flat_map(|view| view.policies.keys());
         let policies: Vec<_> = assigned.filter_map(|source| self.policies.get(source)).collect();
-        let mut items: Vec<_> = policies.iter().map(|policy| policy.item.clone()).collect();
+        let mut items: Vec<_> = policies.iter().flat_map(|policy| &policy.items).cloned().collect();
         if self.redirecting.contains(node) && policies.iter().any(|policy| policy.governs_egress()) {
             items.extend(self.api_service.members().into_iter().map(Content::Members).map(Item::new));
         }

@@ -19,6 +19,8 @@ pub(super) struct End {
     pub(super) workload: Option<Workload>,
     /// The labels of the nodes with this address.
     pub(super) nodes: Vec<Labels>,
+    /// The name for which the client has received this address from DNS.
+    pub(super) name: Option<String>,
 }
 
 /// What selectors and port names see of a pod.
@@ -94,7 +96,12 @@ impl Traffic<'_> {
 
     fn matches_cluster_peer(&self, peer: &ClusterPeer) -> bool {
         self.peer.workload.as_ref().is_some_and(|pod| pod.is_selected_by(peer))
-            || list(&peer.networks).iter().any(|network| self.is_in(network))
+            || peer.cidrs().any(|network| self.is_in(network))
+            || self
+                .peer
+                .name
+                .as_ref()
+                .is_some_and(|name| peer.domain_names().any(|listed| listed.matches(name)))
             || (peer.nodes.is_some() && self.peer.nodes.iter().any(|node| selects(peer.nodes.as_ref(), node)))
     }
 

@@ -4,11 +4,13 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use resolv_conf::{Config, ScopedIp};
 use tokio::time::Instant;
 
+use crate::name;
 use crate::settings::{MAX_SERVERS, Servers};
 use crate::sockets::PORT;
 
@@ -19,20 +21,28 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 pub(super) struct HostResolvers {
     path: PathBuf,
     servers: Servers,
+    /// The search domains when the file was last read.
+    pub(super) search: Arc<[String]>,
     read_at: Option<Instant>,
     unreadable: bool,
 }
 
 impl HostResolvers {
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, servers: Servers::default(), read_at: None, unreadable: false }
+        Self { path, servers: Servers::default(), search: Arc::default(), read_at: None, unreadable: false }
     }
 
     /// The servers, without the cluster's DNS at `own`.
     pub(super) fn servers(&mut self, own: &[IpAddr], now: Instant) -> Servers {
         if self.read_at.is_none_or(|read_at| now.duration_since(read_at) >= MAX_AGE) {
             self.read_at = Some(now);
-            self.update(std::fs::read(&self.path).map(|text| parse(&text, own)));
+            // Like the C library, skip the lines that make no sense.
+            let config = std::fs::read(&self.path).map(|text| Config::parse_with_errors(&text).0);
+            if let Ok(config) = &config {
+                self.search =
+                    config.get_last_search_or_domain().filter_map(|domain| name::normalize(domain)).collect();
+            }
+            self.update(config.map(|config| name_servers(config, own)));
         }
         self.servers.clone()
     }
@@ -54,9 +64,7 @@ impl HostResolvers {
     }
 }
 
-fn parse(text: &[u8], own: &[IpAddr]) -> Servers {
-    // Like the C library, skip the lines that make no sense.
-    let (config, _) = Config::parse_with_errors(text);
+fn name_servers(config: Config, own: &[IpAddr]) -> Servers {
     let servers = config.nameservers.into_iter().filter_map(|server| match server {
         ScopedIp::V6(address, Some(scope)) => {
             let index = scope.parse().or_else(|_| nix::net::if_::if_nametoindex(scope.as_str())).ok()?;

@@ -1,10 +1,10 @@
-//! k3s' ConfigMap `kube-system/coredns-custom`. Its `forward` and `hosts` are followed, and whatever else would change an
+//! k3s' ConfigMap `kube-system/coredns-custom`. Its `forward`, `hosts` and `rewrite name` are followed, and whatever else would change an
 //! answer is reported. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{Servers, Settings, add_forwarder, add_host, quoted};
+use super::{Servers, Settings, add_forwarder, add_host, add_rewrite, quoted};
 use crate::index::Key;
 use crate::name;
 use crate::objects::Host;
@@ -36,6 +36,7 @@ struct Reader<'a> {
     key: &'a str,
     forwarders: BTreeMap<String, Servers>,
     hosts: BTreeMap<Key, Host>,
+    rewrites: BTreeMap<String, String>,
     /// The zones that are forwarded to the node's resolvers, with their keys and lines.
     to_node: Vec<(String, &'a str, usize)>,
     skipped: Vec<String>,
@@ -70,12 +71,15 @@ pub(crate) fn parse(
                 .skip(line, "another forwarder has this zone: write addresses in place of /etc/resolv.conf");
         }
     }
-    let Reader { forwarders, hosts, mut skipped, .. } = reader;
+    let Reader { forwarders, hosts, rewrites, mut skipped, .. } = reader;
     if skipped.len() > MAX_REPORTED {
         let more = skipped.split_off(MAX_REPORTED).len();
         skipped.push(format!("and {more} more"));
     }
-    (Settings { forwarders, hosts: hosts.into() }, (!skipped.is_empty()).then(|| skipped.join("; ")))
+    (
+        Settings { forwarders, hosts: hosts.into(), rewrites },
+        (!skipped.is_empty()).then(|| skipped.join("; ")),
+    )
 }
 
 /// The error is the line of a brace without its partner.
@@ -113,6 +117,16 @@ fn contains(zone: &str, name: &str) -> bool {
     name::ancestors(name).any(|ancestor| ancestor == zone)
 }
 
+/// The name or wildcard that a regular expression stands for, if it is that simple.
+fn name_of_regex(pattern: &str) -> Option<String> {
+    let pattern =
+        pattern.trim_start_matches('^').trim_end_matches('$').trim_end_matches("\\.?").replace("\\.", ".");
+    match ["(.*).", "(.+).", ".*.", ".+."].into_iter().find_map(|prefix| pattern.strip_prefix(prefix)) {
+        Some(domain) => name::normalize(domain).map(|domain| format!("*.{domain}")),
+        None => name::normalize(&pattern),
+    }
+}
+
 fn without_tuning<'a, 'b>(block: &'a [Directive<'b>]) -> impl Iterator<Item = &'a Directive<'b>> {
     block.iter().filter(|directive| !TUNING.split(' ').any(|name| name == directive.name))
 }
@@ -138,6 +152,7 @@ impl Reader<'_> {
             let followed = match plugin.name {
                 "forward" => self.forward(plugin, zones),
                 "hosts" => self.hosts(plugin, zones),
+                "rewrite" => self.rewrite(plugin, zones),
                 other => Err(format!("the plugin {} is not supported", quoted(other))),
             };
             if let Err(problem) = followed {
@@ -162,6 +177,32 @@ impl Reader<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The rules for answers are not needed, because the answer is an alias.
+    fn rewrite(&mut self, plugin: &Directive<'_>, zones: &[String]) -> Result<(), String> {
+        let in_block = plugin
+            .block
+            .iter()
+            .flat_map(|rule| [rule.name].into_iter().chain(rule.arguments.iter().copied()));
+        let words = plugin
+            .arguments
+            .iter()
+            .copied()
+            .chain(in_block)
+            .skip_while(|word| matches!(*word, "stop" | "continue"));
+        let (name, target) = match words.take_while(|word| *word != "answer").collect::<Vec<_>>()[..] {
+            ["name", name, target] | ["name", "exact", name, target] => (Some(name.to_owned()), target),
+            ["name", "regex", pattern, target] if !target.contains('{') => (name_of_regex(pattern), target),
+            _ => (None, ""),
+        };
+        let name = name.ok_or(
+            "only `rewrite name NAME TARGET` and `rewrite name regex (.*)\\.DOMAIN TARGET` are supported",
+        )?;
+        if !zones.iter().any(|zone| contains(zone, &name.trim_end_matches('.').to_ascii_lowercase())) {
+            return Err(format!("{} is not in the block's zone", quoted(&name)));
+        }
+        add_rewrite(&mut self.rewrites, &name, &[target], self.domain)
     }
 
     fn hosts(&mut self, plugin: &Directive<'_>, zones: &[String]) -> Result<(), String> {
@@ -209,6 +250,15 @@ mod tests {
     }
 
     #[test]
+    fn the_usual_forms_of_rewrite_mean_the_same_as_our_own_settings() {
+        let text = "rewrite name a.example web.ns.svc.cluster.local\nrewrite stop name exact B.example. b answer auto\n\
+                    rewrite stop {\n name regex (.*)\\.c\\.example\\.$ c.\n answer auto\n}";
+        let own = data(&[("rewrites", "a.example web.ns.svc.cluster.local\nb.example b\n*.c.example c")]);
+        let expected = Settings::parse(&own, "cluster.local", &[]).unwrap();
+        assert_eq!(parse(&data(&[("a.override", text)]), "cluster.local", &[]), (expected, None));
+    }
+
+    #[test]
     fn a_zone_of_the_nodes_resolvers_is_reported_if_a_forwarder_takes_it() {
         let lan = ("a.server", "lan {\nforward . /etc/resolv.conf\n}");
         assert_eq!(check_coredns_custom(&data(&[lan])), None);
@@ -219,7 +269,11 @@ mod tests {
     #[test]
     fn the_rest_is_named_with_its_line_and_not_followed() {
         for (key, text, expected) in [
-            ("a.override", "log\nrewrite name a b", "a.override, line 2: the plugin \"rewrite\""),
+            ("a.override", "log\ntemplate IN A", "a.override, line 2: the plugin \"template\""),
+            ("a.override", "rewrite name suffix .a .b", "only `rewrite name NAME TARGET`"),
+            ("a.override", "rewrite name regex (.*)\\.a {1}.b", "only `rewrite name NAME TARGET`"),
+            ("a.override", "rewrite name regex (a|b)\\.c d", "only `rewrite name NAME TARGET`"),
+            ("a.server", "lan {\nrewrite name a.example b\n}", "not in the block's zone"),
             ("a.override", "forward . tls://192.0.2.1", "is not a server"),
             ("a.override", "forward . 192.0.2.1 {\nexcept lan\n}", "forward with \"except\""),
             ("a.server", "lan:5353 {\nforward . 192.0.2.1\n}", "not a zone on port 53"),

@@ -38,6 +38,14 @@ dns-version.cluster.local TXT 1.1.0
 1-2-3-4.ns.pod.cluster.local A 1.2.3.4
 fd00--1.ns.pod.cluster.local AAAA fd00::1
 node-1 A 192.0.2.1
+web.ns.~.home.example A NXDOMAIN
+1-2-3-4.ns.pod.cluster.local.lan AAAA NXDOMAIN
+web.ns.svc.cluster.localhost.example A forward web.ns.svc.cluster.localhost.example.
+App.example A web.ns.~. 10.43.0.5
+app.example TXT forward app.example.
+a.b.apps.example A db.ns.~. 10.42.0.2
+apps.example A forward apps.example.
+b.cdn.example A forward a.cdn.example.
 nas.example A 192.0.2.7
 nas.example MX forward nas.example.
 9.2.0.192.in-addr.arpa PTR forward 9.2.0.192.in-addr.arpa.";

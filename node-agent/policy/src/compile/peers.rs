@@ -43,8 +43,10 @@ impl Builder<'_> {
         if peers.everybody {
             return vec![port.into_iter().collect()];
         }
+        let (of_names, sets): (Vec<Id>, Vec<Id>) =
+            peers.sets.iter().partition(|set| self.view.resolved.contains_key(set));
         let (small, mut alone): (Vec<Id>, Vec<Id>) =
-            peers.sets.iter().partition(|set| self.view.members(**set).nth(MAX_MERGED_MEMBERS).is_none());
+            sets.iter().partition(|set| self.view.members(**set).nth(MAX_MERGED_MEMBERS).is_none());
         let mut tests = Vec::new();
         if small.len() > MAX_LOOKUPS {
             tests.push(self.peer_set(lane, digest(&small), &small));
@@ -53,6 +55,7 @@ impl Builder<'_> {
             alone.sort();
         }
         tests.extend(alone.into_iter().map(|set| self.peer_set(lane, set, &[set])));
+        tests.extend(of_names.into_iter().map(|set| self.resolved(set, lane.family)));
         tests.extend(self.networks(lane, &peers.ranges));
         tests.into_iter().map(|peer| port.clone().into_iter().chain([peer]).collect()).collect()
     }
@@ -69,6 +72,21 @@ impl Builder<'_> {
             set
         });
         Match::member([lane.peer()], name)
+    }
+
+    /// A hash set with the addresses that each pod has looked up for some domain names.
+    fn resolved(&mut self, id: Id, family: Family) -> Match {
+        let (view, name) = (self.view, format!("domains-{id}-{}", suffix(family)));
+        self.table.sets.entry(name.clone()).or_insert_with(|| {
+            let mut set = Set::new([Field::Address(family); 2]);
+            for (&(pod, address), is_in_force) in view.resolved.get(&id).into_iter().flatten() {
+                if *is_in_force && Family::of(pod) == family {
+                    set.insert([pod.into(), address.into()]);
+                }
+            }
+            set
+        });
+        Match::member([Selector::Source(family), Selector::Destination(family)], name)
     }
 
     /// A hash set with each destination's number for a named port.

@@ -9,10 +9,12 @@ use litek8s_kernel::KernelError;
 use tokio::sync::watch;
 
 use crate::attachment::{Attachment, ports};
+use crate::book::Book;
 use crate::checkpoint::revision;
 use crate::compile::{DropSites, compile};
 use crate::dataplane::Dataplane;
 use crate::gate::Attachments;
+use crate::lookups::seconds;
 use crate::orphans::{Unlisted, with_orphans};
 use crate::view::View;
 
@@ -21,6 +23,8 @@ use crate::view::View;
 pub(super) struct Inputs {
     pub(super) rules: Option<Arc<NodeRules>>,
     pub(super) orphans: Vec<Unlisted>,
+    /// What the pods had looked up when the pass began.
+    pub(super) book: Arc<Book>,
     pub(super) is_listed: bool,
     pub(super) attachments: Attachments,
     /// The addresses of this node's gateway pods; `None` until they are listed.
@@ -54,7 +58,8 @@ pub(super) fn reconcile(
     let Some(rules) = &inputs.rules else {
         return Outcome { guarded, written: Ok(false), sites: DropSites::new() };
     };
-    let view = Arc::new(View::new(with_orphans(rules.clone(), &inputs.orphans), &inputs.attachments));
+    let view = View::new(with_orphans(rules.clone(), &inputs.orphans), &inputs.attachments);
+    let view = Arc::new(view.with_lookups(&inputs.book, seconds()));
     let ruleset = compile(&view, inputs.logs);
     views.send_replace(view);
     let table = ruleset.table.map(|table| table.with_revision(revision(rules)));

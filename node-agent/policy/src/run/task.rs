@@ -16,6 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
+use super::lookups::LookupSchedule;
 use super::pass::{Inputs, Outcome, reconcile};
 use super::saved::Saved;
 use super::update::Update;
@@ -23,6 +24,7 @@ use crate::ack::Ack;
 use crate::checkpoint::{Checkpoints, GatewayPods, Objects};
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
+use crate::lookups::seconds;
 use crate::metrics::PolicyMetrics;
 use crate::orphans::checkpoint::OrphanCheckpoint;
 use crate::orphans::{Unlisted, unaccounted, unlisted};
@@ -41,6 +43,7 @@ pub(super) struct Outputs {
     pub(super) acks: watch::Sender<Option<Ack>>,
     pub(super) states: watch::Sender<Objects>,
     pub(super) gateways: watch::Sender<GatewayPods>,
+    pub(super) lookups: LookupSchedule,
 }
 
 pub(super) struct Task {
@@ -112,10 +115,10 @@ impl Task {
         let first = attachments.wait_for(Option::is_some).await?.clone();
         self.inputs.attachments = first.unwrap_or_default();
         self.update_orphans(Vec::new()).await?;
-        let (mut update, mut is_due) = (None, true);
+        let (mut update, mut is_due, mut is_for_lookups) = (None, true, false);
         loop {
             if is_due {
-                self.pass().await?;
+                self.pass(std::mem::take(&mut is_for_lookups)).await?;
             }
             if let Some(rules) = self.inputs.rules.as_ref().filter(|_| self.inputs.is_listed) {
                 // Serials begin again after the node had no objects.
@@ -143,6 +146,10 @@ impl Task {
                 }
                 () = async { tokio::select! { () = table.changed() => {}, () = guard.changed() => {} } } => {
                     (self.inputs.is_touched, self.inputs.is_adopted) = (true, false);
+                    true
+                }
+                () = self.outputs.lookups.due() => {
+                    is_for_lookups = self.retry.is_none() && !std::mem::take(&mut self.inputs.is_adopted);
                     true
                 }
                 Some(()) = OptionFuture::from(self.retry.map(sleep_until)) => true,
@@ -190,7 +197,9 @@ impl Task {
         if !std::mem::replace(&mut self.inputs.is_listed, true) {
             // An earlier agent may have ended between a change and its sweep.
             self.inputs.is_adopted = false;
-            self.outputs.views.send_replace(Arc::new(View::new(rules.clone(), &self.inputs.attachments)));
+            let view =
+                View::new(rules.clone(), &self.inputs.attachments).with_lookups(&self.inputs.book, seconds());
+            self.outputs.views.send_replace(Arc::new(view));
             if !rules.policies.is_empty() {
                 self.outputs.sweep.notify_one();
             }
@@ -236,7 +245,9 @@ impl Task {
         self.inputs.gateways.replace(gateways) != self.inputs.gateways
     }
 
-    async fn pass(&mut self) -> anyhow::Result<()> {
+    /// A pass that `is_for_lookups` alone forbids no open connection.
+    async fn pass(&mut self, is_for_lookups: bool) -> anyhow::Result<()> {
+        self.inputs.book = self.outputs.lookups.take(&self.inputs.attachments);
         let (began, inputs) = (Instant::now(), self.inputs.clone());
         let (dataplane, views) = (self.dataplane.clone(), self.outputs.views.clone());
         let Outcome { guarded, written, sites } =
@@ -249,8 +260,11 @@ impl Task {
             self.metrics.repairs.inc();
         }
         // The saved rules may lack peers that are allowed by now, so they end no connection.
-        if is_table_changed && self.inputs.is_listed {
+        if is_table_changed && self.inputs.is_listed && !is_for_lookups {
             self.outputs.sweep.notify_one();
+        }
+        if written.is_ok() && !self.inputs.is_adopted {
+            self.outputs.lookups.applied(&self.inputs.book, began);
         }
         if written.is_ok() {
             let Inputs { attachments, rules, is_listed, .. } = self.inputs.clone();

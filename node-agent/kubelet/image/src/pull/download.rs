@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use reqwest::StatusCode;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -25,6 +26,8 @@ use crate::{Digest, Store};
 
 /// Bytes that are gathered before a thread hashes and writes them.
 const BATCH: usize = 256 << 10;
+/// For how many of the session's retry delays a partial download is kept without progress: two minutes by default.
+const OUTAGE_DELAYS: u32 = 120;
 
 /// Host, digest, announced size and foreign URLs. With the sources in it, one that crawls does not hold up the same layer
 /// from another.
@@ -96,15 +99,18 @@ async fn download(
     quota.expect(meter.size)?;
     let file = Arc::new(store.spool_file()?);
     let mut spool = Spool { store, file, len: 0, batch: Vec::new(), writer: Some((digest.hasher(), quota)) };
-    let mut retries = 0;
+    let (mut retries, mut progressed) = (0, None);
     loop {
         let before = spool.len;
         let received = receive(&session, &blob, &mut spool, &meter).await;
         retries = if spool.len > before { 0 } else { retries + 1 };
+        progressed = (spool.len > before).then(Instant::now).or(progressed);
+        let is_worth_waiting =
+            progressed.is_some_and(|at| at.elapsed() < session.retry_delay * OUTAGE_DELAYS);
         match received {
             Ok(()) => break,
-            Err(Failure::Network(_)) if retries < MAX_RETRIES => {
-                tokio::time::sleep(session.retry_delay * retries).await
+            Err(Failure::Network(_)) if retries < MAX_RETRIES || is_worth_waiting => {
+                tokio::time::sleep(session.retry_delay * retries.min(MAX_RETRIES)).await
             }
             Err(Failure::Network(cause)) => {
                 let (len, size) = (spool.len, meter.size);

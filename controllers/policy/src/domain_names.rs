@@ -1,0 +1,62 @@
+//! Which nodes can enforce `domainNames`. A node has to see the answers to its pods' DNS queries for that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Node;
+use litek8s_crds::client_address::agent_release;
+
+use crate::Problem;
+
+/// The first release whose agent passes DNS answers to its network policies.
+const MIN_RELEASE: (u32, u32) = (0, 4);
+/// The condition that is true while the agent answers its pods' DNS queries.
+const DNS_READY: &str = "DNSReady";
+
+/// Why a node cannot enforce domain names; `None` if it can.
+pub(crate) fn obstacle(node: &Node) -> Option<&'static str> {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let answers = conditions.any(|condition| condition.type_ == DNS_READY && condition.status == "True");
+    match agent_release(node) {
+        None => Some("it runs a kubelet, so litek8s does not see its pods' DNS queries"),
+        Some(release) if release < MIN_RELEASE => Some("its agent is older than 0.4.0 and must be upgraded"),
+        Some(_) if !answers => Some("it does not answer its pods' DNS queries (see its condition DNSReady)"),
+        Some(_) => None,
+    }
+}
+
+/// The problem of a policy with domain names that selects pods on these nodes.
+pub(crate) fn problem(
+    nodes: &BTreeSet<String>,
+    obstacles: &BTreeMap<String, &'static str>,
+) -> Option<Problem> {
+    let mut unable = obstacles.iter().filter(|(node, _)| nodes.contains(*node));
+    let (node, why) = unable.next()?;
+    let others = match unable.count() {
+        0 => String::new(),
+        more => format!("; {more} more of the policy's nodes cannot enforce them either"),
+    };
+    let message = format!("domainNames match nothing on Node {node}, because {why}{others}");
+    Some(Problem { reason: "DomainNamesUnsupported", message })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_current_agent_that_answers_dns_enforces_names() {
+        for (version, dns, expected) in [
+            ("v1.37.0+0.4.0-litek8s", "True", None),
+            ("v1.37.0+0.4.0-litek8s", "False", Some("DNSReady")),
+            ("v1.37.0+0.3.0-litek8s", "True", Some("upgraded")),
+            ("v1.34.3", "True", Some("kubelet")),
+        ] {
+            let status = json!({"nodeInfo": {"kubeletVersion": version}, "conditions": [{"type": DNS_READY, "status": dns}]});
+            let found = obstacle(&serde_json::from_value(json!({"status": status})).unwrap());
+            assert_eq!(found.is_some(), expected.is_some(), "{version} {dns}");
+            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{found:?}");
+        }
+    }
+}
