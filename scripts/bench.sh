@@ -30,6 +30,7 @@ declare -A programs=(
     [scrape]=bench/pods/scrape.py
     [services]=bench/pods/services.py
     [size]=bench/endurance/size.py
+    [trusted-lan]=bench/pods/trusted_lan.py
     [volumes]=bench/volumes/volumes.py
 )
 

@@ -212,6 +212,7 @@ debian_packages() {
 		crun crun
 		/usr/lib/cni/bridge containernetworking-plugins
 		dnsperf dnsperf
+		iperf3 iperf3
 		iptables iptables
 		runc runc
 		/usr/bin/time time

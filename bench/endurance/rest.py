@@ -219,7 +219,7 @@ def compare(binary: Path) -> list[str]:
         f"Of the three servers, `{three.leader}` led; `server` is the public one. The window is {WINDOW} s.",
         '`make bench BENCH_ARGS="--part rest"` follows [this method](../README.md#at-rest).',
         *("", *HEADER),
-        row("a home's line in a month, one server", " GB", pair(line), limit=5),
+        row("a home's line in a month, one server", " GB", pair(line), limit=3),
         row("the same with three servers", " GB", pair(line, three), limit=25),
         row("a server's writes to its disk in a day", " MB", pair(disk), factor=4),
         row("the same with three servers", " MB", pair(disk, three)),

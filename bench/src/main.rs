@@ -198,6 +198,7 @@ async fn main() -> anyhow::Result<()> {
                 scenario::mesh_scale(&mut report)?;
                 scenario::mesh_throughput(&mut report, &binary, options.seconds).await?;
                 scenario::mesh(&mut report, &binary, options.clusters).await?;
+                scenario::mesh_paths(&mut report, &binary, options.seconds).await?;
             }
         }
         let path = report.write(&options.results, file)?;

@@ -93,21 +93,40 @@ async fn measure(figures: &mut Figures, lab: &Lab) -> anyhow::Result<()> {
 
 /// Waits until both nodes' routes to each other are `way`, as in the annotation `litek8s.dev/wireguard-routes`.
 pub(super) async fn until(connection: &mut Connection, way: &str) -> anyhow::Result<()> {
-    let begin = Instant::now();
+    until_both(connection, [ONE, OTHER], "routes", |routes, peer| routes[peer] == way).await
+}
+
+/// Waits until both nodes report this kind of path to each other.
+pub(super) async fn until_kind(
+    connection: &mut Connection,
+    pair: [Member; 2],
+    kind: &str,
+) -> anyhow::Result<()> {
+    until_both(connection, pair, "paths", |paths, peer| paths["peers"][peer]["kind"] == kind).await
+}
+
+/// Waits until each node's annotation `litek8s.dev/wireguard-SUFFIX` says the expected thing about the other node.
+async fn until_both(
+    connection: &mut Connection,
+    [one, other]: [Member; 2],
+    suffix: &str,
+    is_expected: impl Fn(&Value, &str) -> bool,
+) -> anyhow::Result<()> {
+    let (begin, name) = (Instant::now(), format!("litek8s.dev/wireguard-{suffix}"));
     loop {
-        let mut ways = Vec::new();
-        for (from, to) in [(ONE, OTHER), (OTHER, ONE)] {
+        let mut unexpected = None;
+        for (from, to) in [(&one, &other), (&other, &one)] {
             let node: Value =
                 serde_json::from_slice(&connection.get(&format!("/api/v1/nodes/{from}")).await?)?;
-            let routes = node["metadata"]["annotations"]["litek8s.dev/wireguard-routes"].as_str();
-            let routes: Value = serde_json::from_str(routes.unwrap_or("{}"))?;
-            ways.push(routes[to.to_string()].as_str().unwrap_or_default().to_owned());
+            let annotation: Value =
+                serde_json::from_str(node["metadata"]["annotations"][&name].as_str().unwrap_or("{}"))?;
+            if !is_expected(&annotation, &to.to_string()) {
+                unexpected = Some((from, annotation));
+            }
         }
-        if ways.iter().all(|found| found == way) {
-            return Ok(());
-        }
+        let Some((node, annotation)) = unexpected else { return Ok(()) };
         if begin.elapsed() > HANG {
-            bail!("waited {} s for {way}: {ways:?}", HANG.as_secs());
+            bail!("after {} s, {name} of {node} is still {annotation}", HANG.as_secs());
         }
         tokio::time::sleep(LOOK).await;
     }

@@ -81,7 +81,7 @@ fn add(report: &mut Report, what: &str, [of_rate, of_cost]: [Target; 2], (rate, 
     report.add(format!("one connection {what}: processor time"), cost, "s/GB", of_cost, None);
 }
 
-fn carry(
+pub(super) fn carry(
     lab: &Lab,
     (from, to, address): (&Member, &Member, IpAddr),
     span: Duration,
