@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn the_file_of_the_first_release_that_has_it_is_read() {
         let saved: Book =
-            serde_json::from_str(include_str!("../../../../compat/releases/domain-addresses.json")).unwrap();
+            serde_json::from_str(include_str!("../../../compat/releases/domain-addresses.json")).unwrap();
         let mut expected = Book::default();
         expected.insert("pod-2", "example.org", ADDRESS, 1_800_000_000, 60);
         assert!(saved.has_entries_of(&expected));

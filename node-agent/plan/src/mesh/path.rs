@@ -26,7 +26,7 @@ const QUICK: u64 = 250;
 /// The longest interval between probes of an idle path.
 const IDLE_MOST: u64 = 10_000;
 /// The shortest interval between probes of a path that leaves the LAN and has carried nothing else for a while.
-const QUIET: u64 = 5000;
+const QUIET: u64 = 10_000;
 /// A path is idle if its byte counters grow by no more than this between two readings: the size of probes and
 /// keepalives.
 const IDLE_BYTES: u64 = 4096;
