@@ -8,24 +8,28 @@ use http::header::CONTENT_TYPE;
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::gvk::GroupKind;
 use litek8s_machinery::status::Status;
+use litek8s_podspec::facts;
 
 use super::{get_from_node, pod};
 use crate::api::Api;
 use crate::request::{Query, RequestContext};
 use crate::response::{self, Failure, Response};
 
-/// Answers with the log of a container.
+/// Answers with the log of a container, or with the [`facts`] about the pod.
 pub(super) async fn log(api: &Arc<Api>, ctx: &RequestContext) -> Result<Response, Failure> {
     let query = &ctx.info.query;
     let options = Options::parse(query)?;
     options.check(&ctx.info.name)?;
     let pod = pod::find(api, ctx).await?;
-    let container = pod.container(query.get("container").unwrap_or_default())?;
+    let target = if query.flag(facts::PARAMETER) {
+        format!("/{}/{}/{}", facts::AGENT_PATH, pod.namespace, pod.name)
+    } else {
+        let container = pod.container(query.get("container").unwrap_or_default())?;
+        format!("/containerLogs/{}/{}/{container}?{}", pod.namespace, pod.name, options.to_query())
+    };
     let mut response = Response::new(response::empty());
     // A pod that is not assigned to a node yet has an empty log.
     if !pod.node().is_empty() {
-        let path = format!("/containerLogs/{}/{}/{container}", pod.namespace, pod.name);
-        let target = format!("{path}?{}", options.to_query());
         response = Response::new(get_from_node(api, pod.node(), &target).await?);
     }
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));

@@ -5,6 +5,8 @@
 mod evidence;
 #[path = "doctor/mistakes.rs"]
 mod mistakes;
+#[path = "doctor/observed.rs"]
+mod observed;
 #[path = "doctor/servers.rs"]
 mod servers;
 
@@ -106,7 +108,7 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     admin.reads("doctor --no-probes", true, &["warning  Node node-1: InvalidConfiguration", "not in use"])?;
     // A machine of the lab, where nobody answers.
     kubectl.apply(&forwarders(". 192.0.2.254"))?;
-    admin.reads("doctor --no-probes", true, &["dns       ok       listening on 1 of 1 nodes; not probed"])?;
+    admin.reads("doctor --no-probes", true, &["dns       ?        listening on 1 of 1 nodes; not probed"])?;
     let probed = [
         "1 of 1 live, leader",
         "services  ok       2 in total; 1 of 1 probes",

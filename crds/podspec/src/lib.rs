@@ -4,6 +4,7 @@
 //! k8s-openapi's types.
 
 mod affinity;
+pub mod facts;
 pub mod failover;
 pub mod fence;
 pub mod local_path;

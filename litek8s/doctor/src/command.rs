@@ -119,7 +119,8 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     };
     let namespace = options.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let of_target = is_narrow.then_some(namespace.as_str());
-    let (report, cluster) = examine(client, mode, options.agent_namespace.clone(), of_target).await;
+    let (report, cluster) =
+        examine(client, mode, options.agent_namespace.clone(), of_target, &mut None).await;
     if let Some(cluster) = cluster.as_ref().filter(|_| is_narrow) {
         return chain::follow(report, cluster, &namespace, options.target.as_deref());
     }

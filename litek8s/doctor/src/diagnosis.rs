@@ -1,8 +1,12 @@
 //! One reading of a cluster, for a view that asks many questions of it.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use kube::Client;
+use tokio::time::Instant;
 
+use crate::probes::Answer;
 use crate::{Finding, Mode, Report, Snapshot, chain, examine};
 
 /// A cluster's objects with everything that was found about them.
@@ -10,15 +14,25 @@ use crate::{Finding, Mode, Report, Snapshot, chain, examine};
 pub struct Diagnosis {
     ungrouped: Report,
     cluster: Option<Snapshot>,
+    /// The answers of the nodes' probes, and when they came.
+    probed: Option<(Vec<Answer>, Instant)>,
 }
 
 impl Diagnosis {
     /// Reads and checks the cluster as [`diagnose`](crate::diagnose) does.
     pub fn read(client: Client, mode: Mode) -> BoxFuture<'static, Self> {
-        Box::pin(async move {
-            let (ungrouped, cluster) = examine(client, mode, None, None).await;
-            Self { ungrouped, cluster }
-        })
+        Box::pin(Self::read_with(client, mode, None))
+    }
+
+    /// Reads and checks the cluster again. The nodes probe again only if this diagnosis' probes are older than `max_age`.
+    pub fn again(&self, client: Client, mode: Mode, max_age: Duration) -> BoxFuture<'static, Self> {
+        Box::pin(Self::read_with(client, mode, self.probed.clone().filter(|(_, at)| at.elapsed() < max_age)))
+    }
+
+    async fn read_with(client: Client, mode: Mode, earlier: Option<(Vec<Answer>, Instant)>) -> Self {
+        let (mut answers, at) = earlier.unzip();
+        let (ungrouped, cluster) = examine(client, mode, None, None, &mut answers).await;
+        Self { ungrouped, cluster, probed: answers.map(|answers| (answers, at.unwrap_or_else(Instant::now))) }
     }
 
     /// The objects, if the API has answered.

@@ -3,6 +3,7 @@
 
 pub(crate) mod bindings;
 pub(crate) mod errors;
+pub(crate) mod facts;
 mod kinds;
 pub(crate) mod logs;
 

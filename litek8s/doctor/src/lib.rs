@@ -22,6 +22,7 @@ mod fences;
 mod helm_hooks;
 mod ineffective;
 mod ingresses;
+mod inspections;
 mod kernel;
 mod latent;
 mod local;
@@ -31,6 +32,7 @@ mod moved_servers;
 mod network;
 mod nodes;
 mod notifications;
+mod outdated;
 mod podless_services;
 mod policies;
 mod probes;
@@ -80,7 +82,7 @@ pub enum Mode {
 
 /// Diagnoses the cluster. It takes a bounded time, and an API that does not answer is a finding.
 pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
-    Box::pin(async move { examine(client, mode, None, None).await.0.finish() })
+    Box::pin(async move { examine(client, mode, None, None, &mut None).await.0.finish() })
 }
 
 /// Reads the objects and has the nodes probe. A node that has just failed looks like a closed port or a broken agent,
@@ -89,10 +91,14 @@ async fn observe(
     client: &Client,
     mode: Mode,
     agent_namespace: Option<&str>,
+    earlier: Option<Vec<probes::Answer>>,
 ) -> (Snapshot, Vec<probes::Answer>) {
     let cluster = Snapshot::read(client, Scope::All, agent_namespace).await;
     let settled = tokio::time::Instant::now() + SETTLE_TIME;
-    let answers = if mode >= Mode::Probe { probes::ask_all(client, &cluster).await } else { Vec::new() };
+    let answers = match earlier {
+        None if mode >= Mode::Probe => probes::ask_all(client, &cluster).await,
+        earlier => earlier.unwrap_or_default(),
+    };
     if cluster.mesh.unreachable.is_empty() && !answers.iter().any(probes::is_unanswered) {
         return (cluster, answers);
     }
@@ -101,12 +107,13 @@ async fn observe(
 }
 
 /// The findings before they are grouped, and the snapshot if the API answers. What may not be listed everywhere is
-/// listed in `namespace`.
+/// listed in `namespace`. The nodes probe only if `probed` is `None`, and it gets their answers.
 async fn examine(
     client: Client,
     mode: Mode,
     agent_namespace: Option<String>,
     namespace: Option<&str>,
+    probed: &mut Option<Vec<probes::Answer>>,
 ) -> (Report, Option<Snapshot>) {
     let mut report = Report::default();
     let version = match servers::version(&client).await {
@@ -118,9 +125,10 @@ async fn examine(
     };
     let (servers, (mut cluster, answers), kinds) = tokio::join!(
         servers::observe(&client, version),
-        observe(&client, mode, agent_namespace.as_deref()),
+        observe(&client, mode, agent_namespace.as_deref(), probed.take()),
         evidence::Kinds::read(&client, namespace)
     );
+    *probed = Some(answers.clone());
     let inquiry = Inquiry { namespace, answers, ..Inquiry::new(&cluster, mode) };
     if let Some(namespace) = namespace {
         cluster.relist_in(&client, namespace).await;
@@ -152,7 +160,9 @@ impl Inquiry<'_> {
 async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry: Inquiry<'_>) -> Report {
     let Inquiry { mode, namespace, answers, knows_services, quotes_logs } = inquiry;
     let Evidence { servers, kinds, config_maps } = evidence;
+    let probed = Vec::from_iter(answers.iter().flat_map(|(_, answer)| answer.iter().flatten()));
     let mut report = Report::default();
+    report.inspections = evidence::facts::read(client, cluster, namespace, &probed).await;
     servers::check(servers, cluster, &mut report);
     nodes::check(cluster, &mut report);
     moved_servers::check(cluster, &mut report);
@@ -203,6 +213,7 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
     repeated_events::check(cluster, kinds, &mut report);
     ineffective::check(cluster, &mut report);
     unattended::check(cluster, kinds, &mut report);
+    outdated::check(cluster, namespace, &mut report);
     latent::check(cluster, kinds, &mut report);
     report
 }

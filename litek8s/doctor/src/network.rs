@@ -8,6 +8,7 @@ use litek8s_inspect::request::Failure;
 use litek8s_inspect::{MeshDiagnosis, Reported, VipDiagnosis};
 
 use crate::events::mentions;
+use crate::report::NOT_IN_USE;
 use crate::services::served;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
@@ -59,7 +60,7 @@ pub(crate) fn check_vips(vips: Result<VipDiagnosis, Failure>, cluster: &Snapshot
         report.summarize(Area::Vips, format!("{ready} of {requested} ready"));
         summarize_uses(cluster, report);
     } else {
-        report.summarize(Area::Vips, "not in use");
+        report.summarize(Area::Vips, NOT_IN_USE);
         // What is missing is not missed, but a Service may have been meant to ask.
         findings.retain(|finding| {
             finding.area != Area::Vips || ["NotAsked", "UnknownLabelValue"].contains(&&*finding.reason)

@@ -6,6 +6,7 @@ mod target_ports;
 
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 
+use crate::report::NOT_IN_USE;
 use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 pub(crate) use ask::{Answer, ask_all};
 
@@ -70,8 +71,12 @@ fn check(answers: &[Answer], report: &mut Report) {
         let answered = sent.iter().filter(|probe| probe.failure.is_none()).count();
         if !sent.is_empty() {
             report.summarize(area, format!("{answered} of {} probes from the nodes answered", sent.len()));
-        } else if report.areas.iter().any(|known| known.area == area) {
+        } else if report.areas.iter().any(|known| known.area == area && known.summary != NOT_IN_USE) {
             report.summarize(area, "not probed by the nodes");
+            // Where the nodes have answered, there was nothing to probe.
+            if answers.iter().all(|(_, answer)| answer.is_err()) {
+                report.degrade(area, Severity::Unchecked);
+            }
         }
     }
     let count = |kind| all.clone().filter(|probe| probe.kind == kind).count();

@@ -12,6 +12,7 @@ use litek8s_client::diagnostics::{AgentStatus, Entry, State};
 use litek8s_inspect::{Listed, printable};
 use serde::Serialize;
 
+use crate::inspections::Inspections;
 use crate::{Area, Finding, Severity};
 use log::Log;
 
@@ -27,6 +28,7 @@ const AREAS: [Area; 8] = [
 ];
 /// The most findings of one kind. One more counts the rest.
 const MAX_ALIKE: usize = 20;
+pub(crate) const NOT_IN_USE: &str = "not in use";
 const NOT_CHECKED: &str = "not checked";
 
 /// What a diagnosis has found.
@@ -55,6 +57,9 @@ pub struct Report {
     /// For the objects whose program fails where no status says why, by their titles.
     #[serde(skip)]
     pub(crate) logs: BTreeMap<String, Log>,
+    /// What the nodes have observed about the pods that have a problem.
+    #[serde(skip)]
+    pub(crate) inspections: Inspections,
     /// The links of chains that the checks have found: an object, and one that it depends on.
     #[serde(skip)]
     pub(crate) needs: Vec<(String, String)>,

@@ -3,8 +3,10 @@
 
 mod crashes;
 mod failed_probes;
+pub(crate) mod mounts;
 pub(crate) mod placement;
 pub(crate) mod pods;
+mod start_faults;
 mod waiting;
 
 use std::collections::BTreeMap;
@@ -44,13 +46,15 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
     report.need(&cluster.volumes, Area::Runtime, "the pods' volumes");
     report.need(&cluster.warnings, Area::Runtime, "the Events");
-    let warnings = Warnings::of(cluster);
+    let (warnings, inspections) = (Warnings::of(cluster), report.inspections.clone());
     // Replicas that fail in the same way are one finding.
     let mut first_replica: BTreeMap<(&str, String), String> = BTreeMap::new();
     for pod in active {
         if let Some(finding) = stranded::problem(cluster, pod) {
             report.add(finding);
-        } else if let Some(Problem { finding, log }) = pods::problem(cluster, pod, &warnings) {
+        } else if let Some(Problem { finding, log }) =
+            pods::problem(cluster, pod, &warnings, inspections.of(pod))
+        {
             let first = controller(&pod.metadata).map(|owner| {
                 first_replica
                     .entry((owner.uid.as_str(), finding.reason.clone()))

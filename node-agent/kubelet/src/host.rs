@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::fence_renewals::Renewals;
 use crate::freeze_lock::FreezeLock;
 use crate::images::Images;
+use crate::launches::Launches;
 use crate::metrics::KubeletMetrics;
 use crate::objects::Objects;
 use crate::plugins::Plugins;
@@ -44,6 +45,7 @@ pub(crate) struct Host {
     pub(crate) table: PodTable,
     pub(crate) metrics: KubeletMetrics,
     pub(crate) starts: StartQueue,
+    pub(crate) launches: Launches,
     pub(crate) freezes: FreezeLock,
     pub(crate) renewals: Renewals,
     pub(crate) watchdog_device: Option<PathBuf>,

@@ -22,6 +22,7 @@ use crate::fence_renewals::Renewals;
 use crate::freeze_lock::FreezeLock;
 use crate::host::{Host, PODS};
 use crate::images::Images;
+use crate::launches::Launches;
 use crate::lookup::{Lookup, RuntimeState};
 use crate::machine::{self, signed, unsigned};
 use crate::metrics::KubeletMetrics;
@@ -256,6 +257,7 @@ impl Kubelet {
             network,
             table,
             metrics: KubeletMetrics::default(),
+            launches: Launches::default(),
             freezes: FreezeLock::default(),
             renewals: Renewals::default(),
             watchdog_device: self.config.options.watchdog_device.clone(),

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use http::{Response, StatusCode, Uri};
 use litek8s_client::local_volumes;
+use litek8s_podspec::facts::AGENT_PATH as FACTS_PATH;
 use litek8s_podspec::local_path::transfer::{
     CHECK_PATH, PULL_PATH, RECEIVE_PATH, SEND_PATH, STAT_PATH, STOP_PATH,
 };
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::backup::{Jobs, points};
 use crate::exposition::Exposition;
+use crate::facts::Inspector;
 use crate::host::Host;
 use crate::log_files;
 use crate::peer::Peers;
@@ -52,6 +54,7 @@ pub(crate) struct Lookup {
     /// It counts until `host` is set.
     pub(crate) runtime_state: watch::Sender<RuntimeState>,
     files: FilesCache,
+    inspector: Inspector,
     peers: Peers,
     pulls: Pulls,
 }
@@ -110,7 +113,12 @@ impl Lookup {
             "metrics/probes" => (PROMETHEUS, self.host()?.metrics.probes()),
             local_volumes::PATH => (JSON, self.volumes(true).await?),
             local_volumes::UNMEASURED_PATH => (JSON, self.volumes(false).await?),
-            _ => return Err(Refusal::new(StatusCode::NOT_FOUND, format!("the agent has no {path}"))),
+            other => match Vec::from_iter(other.split('/'))[..] {
+                [FACTS_PATH, namespace, pod] => {
+                    (JSON, self.inspector.facts(self.host()?, self.pod(namespace, pod)?).await?)
+                }
+                _ => return Err(Refusal::no_such_path(path)),
+            },
         };
         Ok(Document { content_type, body: body.into() })
     }

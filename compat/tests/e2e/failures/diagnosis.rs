@@ -59,7 +59,7 @@ async fn watcher(cluster: &Cluster) -> Result<Watcher> {
 /// A home and a cloud whose nodes have found each other.
 async fn start(name: &str) -> Result<Cluster> {
     let cluster = home_and_cloud(name).await?;
-    reads(&cluster, None, "doctor --no-probes", &["dns       ok       listening on 3 of 3", "3 direct"])?;
+    reads(&cluster, None, "doctor --no-probes", &["dns       ?        listening on 3 of 3", "3 direct"])?;
     Ok(cluster)
 }
 
@@ -78,7 +78,7 @@ async fn a_cut_line_and_a_dead_node_are_each_one_finding_with_a_fix_that_works()
     start_on_node_1(&cluster, "Deployment", "web", web_template("web"))?;
     start_on_node_1(&cluster, "StatefulSet", "db", web_template("db"))?;
     service(&cluster, "db", "db", json!({"externalIPs": ["10.99.0.50"]}))?;
-    admin("doctor --no-probes", &["vips      ok       1 of 1 ready"])?;
+    admin("doctor --no-probes", &["vips      ?        1 of 1 ready"])?;
     reads(&cluster, Some(&Member::Outside), "doctor", &["no agent runs on this machine"])?;
     reads(&cluster, Some(&NODE_1), "doctor -o json", &[r#""node": "node-1""#, r#""findings": []"#])?;
 
@@ -107,7 +107,10 @@ async fn a_cut_line_and_a_dead_node_are_each_one_finding_with_a_fix_that_works()
     ];
     reads(&cluster, Some(&NODE_1), "doctor", &known)?;
     cluster.lab.restore_line(&HOME).await?;
-    admin("doctor --no-probes", &["nodes     ok       3 of 3", "3 direct", "vips      ok"])?;
+    admin(
+        "doctor --no-probes",
+        &["nodes     ok       3 of 3", "3 direct", "vips      ?        1 of 1 ready"],
+    )?;
     // The connection for probes returns later than the Lease.
     cluster.await_agent(&NODE_1)?;
 
@@ -128,7 +131,7 @@ async fn a_cut_line_and_a_dead_node_are_each_one_finding_with_a_fix_that_works()
     let problems = has_problems(&mut watcher, &["nodes/Node node-1"]).await?;
     ensure!(problems.found[0].consequences.iter().any(|one| one.cure.contains(fix)), "{problems:#?}");
     cluster.kubectl.ok(&Vec::from_iter(fix.split(' ')))?;
-    admin("doctor --no-probes", &["services  ok", "vips      ok       1 of 1 ready", "found 1 problem"])?;
+    admin("doctor --no-probes", &["services  ?", "vips      ?        1 of 1 ready", "found 1 problem"])?;
     cluster.passed()
 }
 

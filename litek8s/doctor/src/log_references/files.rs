@@ -5,7 +5,7 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 
 use super::Reference;
-use crate::runtime::pods::mount_of;
+use crate::runtime::mounts::mount_of;
 
 #[derive(Clone, Copy)]
 enum Errno {

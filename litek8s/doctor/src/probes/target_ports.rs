@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
-use litek8s_inspect::objects::{containers, controller, key, ports, title};
+use litek8s_inspect::objects::{controller, key, ports, title};
 use litek8s_policy_compiler::pod_addresses;
 
 use super::Answer;
+use crate::inspections::{Explanation, Inspections};
+use crate::runtime::pods::read_log;
 use crate::services::{self, selected};
 use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 
@@ -22,7 +24,9 @@ pub(super) fn check(cluster: &Snapshot, answers: &[Answer], mode: Mode, report: 
         let open = by_port.values().filter(|all| all.iter().all(|probe| probe.failure.is_none())).count();
         report.summarize(Area::Services, format!("{open} of {} target ports open", by_port.len()));
     }
-    report.findings.extend(by_port.values().filter_map(|probes| finding(cluster, probes)));
+    report
+        .findings
+        .extend(by_port.values().filter_map(|probes| finding(cluster, probes, &report.inspections)));
     let probed = BTreeSet::from_iter(by_port.keys().map(|(service, _)| *service));
     let mut explained = report.failing();
     explained.extend(report.chain_only.iter().map(|found| found.object.clone()));
@@ -52,7 +56,7 @@ fn not_probed(service: &Service, is_probed: bool, mode: Mode) -> Option<Finding>
 }
 
 /// `probes` are those of one port of one Service.
-fn finding(cluster: &Snapshot, probes: &[&Probe]) -> Option<Finding> {
+fn finding(cluster: &Snapshot, probes: &[&Probe], inspections: &Inspections) -> Option<Finding> {
     let (probe, failure) = probes.iter().find_map(|probe| Some((*probe, probe.failure.as_ref()?)))?;
     let (namespace, name) = probe.service.split_once('/')?;
     let pods = selected(cluster.services.named(namespace, name)?, &cluster.pods);
@@ -62,34 +66,28 @@ fn finding(cluster: &Snapshot, probes: &[&Probe]) -> Option<Finding> {
     let closed = pod_of(probe);
     let mut open = probes.iter().copied().filter(|one| one.failure.is_none()).filter_map(pod_of);
     let unrelated = closed.and_then(|closed| open.find(|open| owner(open) != owner(closed)));
-    let ports =
-        pods.iter().copied().flat_map(containers).flat_map(|container| container.ports.iter().flatten());
-    let declared: BTreeSet<String> = ports
-        .map(|port| format!("{}/{}", port.container_port, port.protocol.as_deref().unwrap_or("TCP")))
-        .collect();
-    let cure = if *failure != ProbeFailure::Refused {
-        "check whether the pod is overloaded, or whether a firewall in the pod or on its node drops \
-         traffic to the port"
-            .to_owned()
-    } else if let Some(open) = unrelated {
-        format!(
+    let listeners = closed.map(|pod| inspections.of(pod).map(|facts| facts.listeners.as_ref()));
+    let mut cause = match listeners {
+        Some(Ok(Some(listeners))) => {
+            Explanation::of_port(listeners, probe.target.port(), "the Service's targetPort")
+        }
+        Some(Err(why)) => Explanation::not_checked(why),
+        Some(Ok(None)) | None => Explanation::default(),
+    };
+    if let Some(open) = unrelated.filter(|_| *failure == ProbeFailure::Refused) {
+        cause.fix = Some(format!(
             "pod {} answers, but belongs to another workload; check whether the Service's selector \
              matches too many pods",
             open.name_any()
-        )
-    } else if declared.is_empty() || declared.contains(&format!("{}/TCP", probe.target.port())) {
-        "set targetPort to the port that the program listens on, and make the program listen on all \
-         addresses, not only on localhost"
-            .to_owned()
-    } else {
-        format!(
-            "set targetPort and protocol to a port that the pods declare: {}",
-            Vec::from_iter(declared).join(" or ")
-        )
-    };
+        ));
+    }
+    let cure = cause.fix.take().or(closed.map(|pod| read_log(pod, ""))).unwrap_or_default();
     let name = closed.map(|pod| format!(" {}", pod.name_any())).unwrap_or_default();
     let message =
         format!("failed to connect to the ready pod{name} at {} from its own node: {failure}", probe.target);
     let object = format!("Service {}", probe.service);
-    Some(Finding::new(Severity::Warning, Area::Services, object, "TargetPortClosed", message).with_cure(cure))
+    Some(
+        Finding::new(Severity::Warning, Area::Services, object, "TargetPortClosed", cause.after(&message))
+            .with_cure(cure),
+    )
 }

@@ -5,6 +5,7 @@ use litek8s_inspect::Finding;
 pub(crate) const CONTAINER_STILL_RUNS: &str = "ContainerStillRuns";
 pub(crate) const UNKNOWN_SERVICE_NAME: &str = "UnknownServiceName";
 pub(crate) const POLICY_SELECTS_NO_POD: &str = "PolicySelectsNoPod";
+pub(crate) const CONFIGURATION_OUTDATED: &str = "ConfigurationOutdated";
 pub(crate) const SCHEDULE_BLOCKED: &str = "ScheduleBlocked";
 pub(crate) const RUNS_REPLACED: &str = "RunsReplaced";
 pub(crate) const UPDATE_HELD: &str = "UpdateHeld";
@@ -17,7 +18,7 @@ pub(crate) const ERRORS_LOGGED: &str = "ErrorsLogged";
 /// What explains no error of a program is last.
 pub(super) fn rank(finding: &Finding) -> u8 {
     match finding.reason.as_str() {
-        CONTAINER_STILL_RUNS | UNKNOWN_SERVICE_NAME | POLICY_SELECTS_NO_POD => 1,
+        CONTAINER_STILL_RUNS | UNKNOWN_SERVICE_NAME | POLICY_SELECTS_NO_POD | CONFIGURATION_OUTDATED => 1,
         ERRORS_LOGGED => 2,
         SCHEDULE_BLOCKED | RUNS_REPLACED | UPDATE_HELD | NO_EVICTION_ALLOWED | AT_MAX_REPLICAS
         | RESTARTED => 3,

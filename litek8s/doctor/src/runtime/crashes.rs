@@ -4,9 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 use litek8s_inspect::objects::{container_problem, containers};
 
-use super::failed_probes;
-use super::pods::{GRACE, finding, mount_of, read_log};
+use super::mounts::mount_of;
+use super::pods::{GRACE, finding, read_log};
+use super::{failed_probes, start_faults};
 use crate::events::Warnings;
+use crate::inspections::{Explanation, Inspection};
 use crate::report::Problem;
 use crate::report::log::Log;
 
@@ -17,8 +19,7 @@ const DEFAULT_MODE: i32 = 0o644;
 enum Cause<'a> {
     MemoryLimit,
     NodeMemory,
-    /// With the runtime's words.
-    NotStarted(&'a str),
+    NotStarted,
     /// With the failure of the probe or hook.
     Killed(&'a str),
     Finished,
@@ -31,6 +32,7 @@ pub(super) fn keeps_ending(
     pod: &Pod,
     container: &ContainerStatus,
     warnings: &Warnings<'_>,
+    facts: Inspection<'_>,
     now: Timestamp,
 ) -> Option<Problem> {
     let last = container.last_state.as_ref()?.terminated.as_ref()?;
@@ -48,36 +50,46 @@ pub(super) fn keeps_ending(
     let cause = match (reason, probe) {
         ("OOMKilled", _) if has_memory_limit(pod, &container.name) => Cause::MemoryLimit,
         ("OOMKilled", _) => Cause::NodeMemory,
-        ("StartError", _) => Cause::NotStarted(said.unwrap_or_default()),
+        ("StartError", _) => Cause::NotStarted,
         (_, Some((_, failure))) => Cause::Killed(failure),
         ("Completed", None) => Cause::Finished,
         (_, None) => Cause::Program,
     };
     let logs = read_log(pod, &format!(" -c {} --previous", container.name));
-    let log = matches!(cause, Cause::Killed(_) | Cause::Program).then(|| Log::of_ended(pod, container));
-    let (evidence, cure) = match cause {
-        Cause::MemoryLimit => (None, "raise the container's resources.limits.memory".to_owned()),
+    let has_log = matches!(cause, Cause::Killed(_) | Cause::Finished | Cause::Program);
+    let with_fix = |fix: &str| Explanation { evidence: None, fix: Some(fix.to_owned()) };
+    let (words, explanation) = match cause {
+        Cause::MemoryLimit => (None, with_fix("raise the container's resources.limits.memory")),
         Cause::NodeMemory => (
             Some("the container has no memory limit, so its node ran out of memory"),
-            "set resources.requests.memory to the amount that the container needs".to_owned(),
+            with_fix("set resources.requests.memory to the amount that the container needs"),
         ),
-        Cause::NotStarted(words) => (said, start_fix(pod, &container.name, words).unwrap_or_default()),
+        Cause::NotStarted => (said, start_faults::of_refusal(pod, &container.name, facts)),
         Cause::Killed(failure) => {
-            (Some(failure), failed_probes::fix(spec_of(pod, &container.name), failure, logs))
+            (Some(failure), failed_probes::explain(spec_of(pod, &container.name), failure, facts, true))
         }
-        Cause::Finished => {
-            (None, "keep the container's program in the foreground, or run it as a Job".to_owned())
-        }
-        // A shell's status for a command that it may not execute.
-        Cause::Program if last.exit_code == 126 => {
-            (said, mode_fix(pod, &container.name, usize::MAX).unwrap_or(logs))
-        }
-        Cause::Program => (said, logs),
+        Cause::Finished => (
+            Some("its program has ended, but the pod needs one that keeps running in the foreground"),
+            Explanation::default(),
+        ),
+        Cause::Program => match start_faults::of_program(pod, &container.name, facts) {
+            Some(explanation) => (None, explanation),
+            // A shell's status for a command that it may not execute.
+            None => (
+                said,
+                Explanation {
+                    evidence: None,
+                    fix: mode_fix(pod, &container.name).filter(|_| last.exit_code == 126),
+                },
+            ),
+        },
     };
-    let evidence = evidence.map(|text| format!(": {text}")).unwrap_or_default();
+    let words = words.map(|text| format!(": {text}")).unwrap_or_default();
     let message =
-        format!("container {} exited with code {} ({reason}){evidence}", container.name, last.exit_code);
-    Some(Problem { finding: finding(pod, "CrashLoopBackOff", message, cure), log })
+        format!("container {} exited with code {} ({reason}){words}", container.name, last.exit_code);
+    let (message, fix) = (explanation.after(&message), explanation.fix.or(has_log.then_some(logs)));
+    let log = has_log.then(|| Log::of_ended(pod, container));
+    Some(Problem { finding: finding(pod, "CrashLoopBackOff", message, fix.unwrap_or_default()), log })
 }
 
 pub(super) fn spec_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
@@ -91,63 +103,16 @@ fn has_memory_limit(pod: &Pod, container: &str) -> bool {
     limits.iter().chain(&pod_limits).any(|all| all.contains_key("memory"))
 }
 
-/// For a container that its runtime refuses with these words.
-pub(super) fn start_fix(pod: &Pod, container: &str, words: &str) -> Option<String> {
-    let lower = words.to_lowercase();
-    if lower.contains("permission denied") {
-        return mode_fix(pod, container, 1);
-    }
-    if lower.contains("not a directory") {
-        return mount_fix(pod, container, words);
-    }
-    let fix = if lower.contains("exec") && (lower.contains("not found") || lower.contains("no such file")) {
-        "correct the container's command, which must be a program in the image"
-    } else if lower.contains("format error") {
-        "use an image built for the node's CPU architecture; if the command is a script, start it with a \
-         #! line"
-    } else if lower.contains("memory") && has_memory_limit(pod, container) {
-        "raise the container's resources.limits.memory; write Mi for mebibytes, because m means a \
-         thousandth of a byte"
-    } else {
-        return None;
-    };
-    Some(fix.to_owned())
-}
-
-/// For a mount of a directory over a file, or the reverse, whose path is among the words. A `subPath` that the volume
-/// lacks becomes a directory.
-fn mount_fix(pod: &Pod, container: &str, words: &str) -> Option<String> {
+/// If a word of the command is a file of a ConfigMap or Secret that nobody may execute.
+fn mode_fix(pod: &Pod, container: &str) -> Option<String> {
     let container = spec_of(pod, container)?;
-    // crun quotes the path with backticks and without its first slash, runc with quotation marks.
-    let quoted = words.split(['`', '"']).map(|word| word.trim_matches(['/', '\\']));
-    let mut mounts = container.volume_mounts.iter().flatten();
-    let path =
-        &mounts.find(|one| quoted.clone().any(|word| word == one.mount_path.trim_matches('/')))?.mount_path;
-    let (mount, volume) = mount_of(pod, container, path)?;
-    let name = &volume.name;
-    match mount.sub_path.as_ref().or(mount.sub_path_expr.as_ref()).filter(|part| !part.is_empty()) {
-        Some(part) => Some(format!(
-            "if {path} is a file, the subPath {part} must be a file that exists in the volume {name}"
-        )),
-        // A hostPath may itself be a file.
-        None if volume.host_path.is_some() => None,
-        None => Some(format!(
-            "to mount a single file of the volume {name} at {path}, name that file in the volumeMount's \
-             subPath"
-        )),
-    }
-}
-
-/// If one of the first `count` words of the command is a file of a ConfigMap or Secret that nobody may execute.
-fn mode_fix(pod: &Pod, container: &str, count: usize) -> Option<String> {
-    let container = spec_of(pod, container)?;
-    let words = container
+    let mut words = container
         .command
         .iter()
         .chain(&container.args)
         .flatten()
         .flat_map(|word| word.split([' ', ';', '\n']));
-    words.take(count).find_map(|path| {
+    words.find_map(|path| {
         let (_, volume) = mount_of(pod, container, path)?;
         let config_map = volume.config_map.as_ref().map(|source| (source.default_mode, &source.items));
         let (mode, items) =
@@ -170,50 +135,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_mount_or_allocation_gets_a_fix_only_if_the_spec_explains_it() {
-        let crun = "mount `/pods/u/subpaths/c/0` to `etc/app.conf`: Not a directory";
-        let runc = r#"error mounting "/pods/u/v" to rootfs at "/etc/app.conf": not a directory"#;
-        for (words, sub_path, source, expected) in [
-            (crun, "", "configMap", Some("name that file in the volumeMount's subPath")),
-            (runc, "", "configMap", Some("name that file in the volumeMount's subPath")),
-            (
-                crun,
-                "other.conf",
-                "configMap",
-                Some("the subPath other.conf must be a file that exists in the volume v"),
-            ),
-            (crun, "", "hostPath", None),
-            ("chdir `/etc/app.conf/work`: Not a directory", "", "configMap", None),
-            ("fork: Cannot allocate memory", "", "configMap", None),
-        ] {
-            let mount = json!({"name": "v", "mountPath": "/etc/app.conf", "subPath": sub_path});
-            let pod = json!({"metadata": {}, "spec": {"volumes": [{"name": "v", source: {}}],
-                "containers": [{"name": "c", "volumeMounts": [mount]}]}});
-            let fix = start_fix(&from_value(pod).unwrap(), "c", words);
-            assert_eq!(fix.is_some(), expected.is_some(), "{words}: {fix:?}");
-            assert!(fix.unwrap_or_default().contains(expected.unwrap_or_default()));
-        }
-    }
-
-    #[test]
     fn a_command_that_may_not_be_executed_gets_a_fix_only_if_the_volume_explains_it() {
-        for (command, mode, words, expected) in [
-            ("/data/run.sh", 0o644, "open executable: Permission denied", Some("defaultMode")),
-            ("/data/run.sh", 0o755, "open executable: Permission denied", None),
-            ("/database/run.sh", 0o644, "open executable: Permission denied", None),
-            (
-                "/bin/bash",
-                0o644,
-                "exec: \"/bin/bash\": stat /bin/bash: no such file or directory",
-                Some("the container's command"),
-            ),
-            ("/bin/sh", 0o644, "chdir to cwd: no such file or directory", None),
+        for (command, mode, has_fix) in [
+            ("/data/run.sh", 0o644, true),
+            ("/data/run.sh", 0o755, false),
+            ("/database/run.sh", 0o644, false),
         ] {
             let pod = json!({"metadata": {}, "spec": {"volumes": [{"name": "v", "configMap": {"defaultMode": mode}}],
-                "containers": [{"name": "c", "command": [command], "volumeMounts": [{"name": "v", "mountPath": "/data"}]}]}});
-            let fix = start_fix(&from_value(pod).unwrap(), "c", words);
-            assert_eq!(fix.is_some(), expected.is_some(), "{command}: {fix:?}");
-            assert!(fix.unwrap_or_default().contains(expected.unwrap_or_default()));
+                "containers": [{"name": "c", "command": ["sh", "-c", command], "volumeMounts": [{"name": "v", "mountPath": "/data"}]}]}});
+            let fix = mode_fix(&from_value(pod).unwrap(), "c");
+            assert_eq!(fix.is_some_and(|fix| fix.contains("defaultMode")), has_fix, "{command}");
         }
     }
 }

@@ -1,98 +1,114 @@
-//! What a probe's settings and its failure show together. A probe may be right and its program unwell, so an answer of
-//! the program is no reason to change the probe. Pure.
+//! Why a probe fails, by its settings and by what the node has observed. A probe may be right and its program unwell, so an
+//! answer of the program is no reason to change the probe. Pure.
 
 use k8s_openapi::api::core::v1::{Container, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::inspections::{Explanation, Inspection};
+
 /// How rustls and Go's TLS client report an answer in plain text.
 const NOT_TLS: [&str; 3] = ["invalidcontenttype", "http response to https", "does not look like a tls"];
 
-/// `failure` is the message of the Event, and `logs` the command that shows the container's log.
-pub(super) fn fix(container: Option<&Container>, failure: &str, logs: String) -> String {
-    let advice = container.and_then(|container| {
+/// `failure` is the message of the Event. `was_stopped` is whether the node has ended the container for it.
+pub(super) fn explain(
+    container: Option<&Container>,
+    failure: &str,
+    facts: Inspection<'_>,
+    was_stopped: bool,
+) -> Explanation {
+    let explain = |container: &Container| {
         let probe = match failure.split(' ').next()? {
             "Liveness" => &container.liveness_probe,
             "Readiness" => &container.readiness_probe,
             "Startup" => &container.startup_probe,
-            _ => return Some("find out why the container's postStart hook fails".to_owned()),
+            _ => {
+                return Some(Explanation {
+                    evidence: Some("the container's postStart hook fails".to_owned()),
+                    fix: None,
+                });
+            }
         };
-        advice(container, probe.as_ref()?, &failure.to_lowercase())
-    });
-    advice.map(|advice| format!("{advice}; {logs}")).unwrap_or(logs)
+        of_probe(container, probe.as_ref()?, &failure.to_lowercase(), facts, was_stopped)
+    };
+    container.and_then(explain).unwrap_or_default()
 }
 
-fn advice(container: &Container, probe: &Probe, failure: &str) -> Option<String> {
-    let says = |all: &[&str]| all.iter().any(|words| failure.contains(words));
-    let http = probe.http_get.as_ref();
-    if probe.exec.is_some() {
-        let is_missing = says(&[": not found", "command not found"])
-            || (says(&["executable", "exec:"]) && says(&["not found", "no such file"]));
-        return is_missing
-            .then(|| "correct the probe's command, which must be a program in the image".to_owned());
+fn of_probe(
+    container: &Container,
+    probe: &Probe,
+    failure: &str,
+    facts: Inspection<'_>,
+    was_stopped: bool,
+) -> Option<Explanation> {
+    let is_https = probe.http_get.as_ref().is_some_and(|http| http.scheme.as_deref() == Some("HTTPS"));
+    if is_https && NOT_TLS.iter().any(|words| failure.contains(words)) {
+        return Some(Explanation::new("that port does not use TLS", "set the probe's scheme to HTTP"));
     }
-    if http.is_some_and(|http| http.scheme.as_deref() == Some("HTTPS")) && says(&NOT_TLS) {
-        return Some("that port does not use TLS; set the probe's scheme to HTTP".to_owned());
+    // The program has answered.
+    if failure.contains("statuscode") {
+        return None;
     }
-    if says(&["statuscode"]) {
-        return Some(format!(
-            "find out why the program returns that status code for {}",
-            http?.path.as_deref().unwrap_or("/")
-        ));
+    let facts = match facts {
+        Ok(facts) => facts,
+        Err(why) => return Some(Explanation::not_checked(why)),
+    };
+    if let Some(exec) = &probe.exec {
+        let program = exec.command.as_ref()?.first()?;
+        return facts.containers.get(&container.name)?.missing_probe_programs.contains(program).then(|| {
+            let fix = "correct the probe's command, which must be a program in the image";
+            Explanation::new(format!("neither the image nor a volume has the program {program}"), fix)
+        });
     }
-    if says(&["timeout", "timed out", "deadline exceeded"]) {
-        let seconds = probe.timeout_seconds.unwrap_or(1);
-        return Some(format!(
-            "if the program needs more than {seconds} s to answer, raise the probe's timeoutSeconds"
-        ));
-    }
-    let port = http.map(|http| &http.port).or(probe.tcp_socket.as_ref().map(|tcp| &tcp.port))?;
-    let declared =
-        Vec::from_iter(container.ports.iter().flatten().map(|port| port.container_port.to_string()));
-    let port = match port {
-        _ if !says(&["refused"]) => return None,
-        IntOrString::Int(port) if !declared.is_empty() && !declared.contains(&port.to_string()) => {
-            let declared = declared.join(" and ");
-            return Some(format!(
-                "correct the probe's port: it is {port}, but the container declares {declared}"
-            ));
+    let listeners = if was_stopped { &facts.listeners_when_stopped } else { &facts.listeners };
+    Some(Explanation::of_port(listeners.as_ref()?, port(container, probe)?, "the probe's port"))
+}
+
+/// `None` for a probe of another host.
+fn port(container: &Container, probe: &Probe) -> Option<u16> {
+    let http = probe.http_get.as_ref().map(|http| (&http.host, &http.port));
+    let number = match http.or(probe.tcp_socket.as_ref().map(|tcp| (&tcp.host, &tcp.port))) {
+        Some((Some(host), _)) if !host.is_empty() => return None,
+        Some((_, IntOrString::Int(number))) => *number,
+        Some((_, IntOrString::String(name))) => {
+            container.ports.iter().flatten().find(|port| port.name.as_ref() == Some(name))?.container_port
         }
-        IntOrString::Int(port) => port.to_string(),
-        IntOrString::String(name) => name.clone(),
+        None => probe.grpc.as_ref()?.port,
     };
-    let slow = match failure.starts_with("readiness") {
-        true => "",
-        false => ", or give it more time with a startupProbe if it is still starting",
-    };
-    Some(format!(
-        "nothing listens on port {port} of the pod's address; correct the probe if the program uses \
-         another port{slow}"
-    ))
+    number.try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use litek8s_podspec::facts::PodFacts;
     use serde_json::{from_value, json};
 
     use super::*;
 
     #[test]
-    fn a_probe_is_to_be_changed_only_if_its_failure_shows_that() {
+    fn a_probe_is_to_be_changed_only_if_the_node_has_seen_why() {
+        let facts = json!({"listenersWhenStopped": ["0.0.0.0:80", "127.0.0.1:90"],
+            "containers": {"c": {"missingProbePrograms": ["curl"]}}});
+        let facts: PodFacts = from_value(facts).unwrap();
         for (probe, failure, expected) in [
             (
                 json!({"httpGet": {"port": 80, "scheme": "HTTPS"}}),
                 "InvalidContentType",
-                "that port does not use TLS",
+                "set the probe's scheme",
             ),
-            (json!({"httpGet": {"port": 80}}), "statuscode: 404", "find out why the program"),
+            (json!({"httpGet": {"port": 80}}), "statuscode: 404", ""),
+            (json!({"httpGet": {"port": 80}}), "timed out", ""),
             (json!({"tcpSocket": {"port": 81}}), "Connection refused", "correct the probe's port"),
-            (json!({"tcpSocket": {"port": 80}}), "Connection refused", "nothing listens on port 80"),
-            (json!({"exec": {}}), "sh: curl: not found", "correct the probe's command"),
-            (json!({"exec": {}}), "cat: /ready: No such file or directory", "LOGS"),
+            (json!({"tcpSocket": {"port": 81, "host": "nas"}}), "Connection refused", ""),
+            (json!({"tcpSocket": {"port": "admin"}}), "Connection refused", "make the program listen on all"),
+            (json!({"exec": {"command": ["curl"]}}), "", "correct the probe's command"),
+            (json!({"exec": {"command": ["cat"]}}), "cat: /ready: not found", ""),
         ] {
-            let container = json!({"name": "c", "ports": [{"containerPort": 80}], "livenessProbe": probe});
+            let container = json!({"name": "c", "ports": [{"name": "admin", "containerPort": 90}], "livenessProbe": probe});
             let failure = format!("Liveness probe failed: {failure}");
-            let fix = fix(Some(&from_value(container).unwrap()), &failure, "LOGS".to_owned());
-            assert!(fix.starts_with(expected), "{failure}: {fix}");
+            let fix = explain(Some(&from_value(container).unwrap()), &failure, Ok(&facts), true)
+                .fix
+                .unwrap_or_default();
+            assert!(fix.starts_with(expected) && fix.is_empty() == expected.is_empty(), "{failure}: {fix}");
         }
     }
 }

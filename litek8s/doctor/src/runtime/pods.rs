@@ -1,25 +1,24 @@
 //! Why one pod does not run or is not ready, in the order of its life: node, volumes, image, process, probes. Pure.
 
-use std::path::Path;
-
 use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 use litek8s_inspect::objects::{
     container_problem, container_statuses, controller, pod_condition, pod_state, title,
 };
 
-use super::crashes::{keeps_ending, start_fix};
-use super::placement;
+use super::crashes::keeps_ending;
 use super::waiting::not_ready;
+use super::{placement, start_faults};
 use crate::events::{RESTORE_COMMAND, VOLUME_COMMAND, Warnings, fix_for, mentions};
+use crate::inspections::Inspection;
 use crate::report::Problem;
 use crate::report::log::Log;
 use crate::restore::MISSING_FIX;
 use crate::{Area, Finding, Severity, Snapshot, claims};
 
 /// How long a pod may take to start, to become ready or to end before that is reported.
-pub(super) const GRACE: SignedDuration = SignedDuration::from_mins(2);
+pub(crate) const GRACE: SignedDuration = SignedDuration::from_mins(2);
 const FOLLOW_ADVICE: &str =
     "follow the advice in the message; a PVC that you delete and recreate starts empty";
 /// By a command, or by Kubernetes' own words, in the message of a node that cannot set up a volume or a container.
@@ -64,18 +63,6 @@ pub(crate) fn read_log(pod: &Pod, flags: &str) -> String {
     format!("read the log with {}", kubectl("logs", pod, flags))
 }
 
-/// The innermost mount that has the path, and its volume.
-pub(crate) fn mount_of<'a>(
-    pod: &'a Pod,
-    container: &'a Container,
-    path: &str,
-) -> Option<(&'a VolumeMount, &'a Volume)> {
-    let mounts = container.volume_mounts.iter().flatten();
-    let above = mounts.filter(|mount| Path::new(path).starts_with(&mount.mount_path));
-    let mount = above.max_by_key(|mount| mount.mount_path.len())?;
-    Some((mount, pod.spec.as_ref()?.volumes.iter().flatten().find(|volume| volume.name == mount.name)?))
-}
-
 pub(super) fn setup_fix(pod: &Pod, message: &str) -> String {
     fix_for(message, &SETUP_FIXES).map_or_else(
         || format!("check the pod's Events with {}", kubectl("describe pod", pod, "")),
@@ -99,7 +86,12 @@ pub(super) fn mount_fix(cluster: &Snapshot, pod: &Pod, message: &str) -> String 
 }
 
 /// The finding about a pod that has not finished.
-pub(super) fn problem(cluster: &Snapshot, pod: &Pod, warnings: &Warnings<'_>) -> Option<Problem> {
+pub(super) fn problem(
+    cluster: &Snapshot,
+    pod: &Pod,
+    warnings: &Warnings<'_>,
+    facts: Inspection<'_>,
+) -> Option<Problem> {
     let now = cluster.now;
     if let Some(deadline) = &pod.metadata.deletion_timestamp {
         let message = format!("the pod should have stopped at {:.0}", deadline.0);
@@ -127,14 +119,19 @@ pub(super) fn problem(cluster: &Snapshot, pod: &Pod, warnings: &Warnings<'_>) ->
         );
     }
     let of_container = |status| {
-        cannot_start(pod, status, warnings)
+        cannot_start(pod, status, warnings, facts)
             .map(Problem::from)
-            .or_else(|| keeps_ending(pod, status, warnings, now))
+            .or_else(|| keeps_ending(pod, status, warnings, facts, now))
     };
-    container_statuses(pod).find_map(of_container).or_else(|| not_ready(cluster, pod, warnings))
+    container_statuses(pod).find_map(of_container).or_else(|| not_ready(cluster, pod, warnings, facts))
 }
 
-fn cannot_start(pod: &Pod, container: &ContainerStatus, warnings: &Warnings<'_>) -> Option<Finding> {
+fn cannot_start(
+    pod: &Pod,
+    container: &ContainerStatus,
+    warnings: &Warnings<'_>,
+    facts: Inspection<'_>,
+) -> Option<Finding> {
     let message = container.state.as_ref()?.waiting.as_ref()?.message.as_deref().unwrap_or_default();
     let reason = container_problem(container)?;
     if let ("ErrImagePull" | "ImagePullBackOff", Some((_, secret))) =
@@ -155,8 +152,10 @@ fn cannot_start(pod: &Pod, container: &ContainerStatus, warnings: &Warnings<'_>)
         "ErrImagePull" | "ImagePullBackOff" => fix_for(&message.to_lowercase(), &PULL_FIXES)
             .unwrap_or("check the image's name and pull secret, and that the node can reach the registry")
             .to_owned(),
-        "RunContainerError" | "CreateContainerError" => {
-            start_fix(pod, &container.name, message).unwrap_or_else(|| setup_fix(pod, message))
+        "RunContainerError" => {
+            let cause = start_faults::of_refusal(pod, &container.name, facts);
+            let message = cause.after(&format!("container {}: {message}", container.name));
+            return Some(finding(pod, reason, message, cause.fix.unwrap_or_default()));
         }
         _ => setup_fix(pod, message),
     };

@@ -8,6 +8,7 @@ use super::crashes::spec_of;
 use super::failed_probes;
 use super::pods::{GRACE, finding, mount_fix, read_log, setup_fix};
 use crate::events::Warnings;
+use crate::inspections::Inspection;
 use crate::report::Problem;
 use crate::report::log::Log;
 use crate::{Finding, Snapshot, claims};
@@ -15,7 +16,12 @@ use crate::{Finding, Snapshot, claims};
 /// In place of [`GRACE`], where the cause is known.
 const WARNED_GRACE: SignedDuration = SignedDuration::from_secs(10);
 
-pub(super) fn not_ready(cluster: &Snapshot, pod: &Pod, warnings: &Warnings<'_>) -> Option<Problem> {
+pub(super) fn not_ready(
+    cluster: &Snapshot,
+    pod: &Pod,
+    warnings: &Warnings<'_>,
+    facts: Inspection<'_>,
+) -> Option<Problem> {
     let now = cluster.now;
     let since = pod_condition(pod, "Ready", "False").and_then(|ready| ready.last_transition_time.as_ref());
     let since = since.or(pod.metadata.creation_timestamp.as_ref())?.0;
@@ -35,9 +41,10 @@ pub(super) fn not_ready(cluster: &Snapshot, pod: &Pod, warnings: &Warnings<'_>) 
         let running = Vec::from_iter(unready.iter().filter(|one| started(one).is_some()));
         let container =
             running.first().filter(|_| running.len() == 1).and_then(|one| spec_of(pod, &one.name));
-        let cure = failed_probes::fix(container, failure, read_log(pod, ""));
+        let cause = failed_probes::explain(container, failure, facts, false);
+        let (message, cure) = (cause.after(failure), cause.fix.unwrap_or_else(|| read_log(pod, "")));
         let log = unready.iter().find(|one| started(one).is_some()).map(|one| Log::of(pod, &one.name));
-        Some(Problem { finding: finding(pod, "PodNotReady", failure, cure), log })
+        Some(Problem { finding: finding(pod, "PodNotReady", message, cure), log })
     };
     let warned = if container_statuses(pod).any(|container| container.container_id.is_some()) {
         probe("Readiness probe")
@@ -150,7 +157,12 @@ mod tests {
             let pod = json!({"metadata": {"uid": uid, "creationTimestamp": start},
                 "spec": {"restartPolicy": "Never", "containers": [container]},
                 "status": {list: [{"name": "c", "ready": false, "state": state}]}});
-            let found = not_ready(&cluster, &from_value(pod).unwrap(), &Warnings::of(&cluster));
+            let found = not_ready(
+                &cluster,
+                &from_value(pod).unwrap(),
+                &Warnings::of(&cluster),
+                Ok(&Default::default()),
+            );
             assert_eq!(
                 found.as_ref().and_then(|found| found.finding.message.split(" since").next()),
                 expected

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::rootfs::Rootfs;
+use crate::rootfs::{Node, Rootfs};
 use crate::store::ImageLease;
 
 /// An unpacked image. While this value or a clone is alive, no process removes the image from its store.
@@ -69,4 +69,36 @@ impl Image {
     pub fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Option<Vec<u8>>> {
         Rootfs::new(self.layers.clone()).read(path.as_ref())
     }
+
+    /// Follows `path` and its links within the image. Returns the absolute path that it leads to, and what is there. Blocks.
+    ///
+    /// # Errors
+    /// When a layer cannot be read, or the path leads through a file or a loop of links.
+    pub fn locate(&self, path: impl AsRef<Path>) -> io::Result<(PathBuf, ImageEntry)> {
+        let rootfs = Rootfs::new(self.layers.clone());
+        let (path, entry) = match rootfs.resolve(path.as_ref())? {
+            Node::Dir(dir) if dir.layers.is_empty() => (dir.path, ImageEntry::Absent),
+            Node::Dir(dir) => (dir.path, ImageEntry::Directory),
+            Node::Leaf { layer, path, metadata } if metadata.is_file() => {
+                let on_host = rootfs.host_path(layer, &path);
+                (path, ImageEntry::File(on_host))
+            }
+            Node::Leaf { path, .. } => (path, ImageEntry::Special),
+        };
+        Ok((Path::new("/").join(path), entry))
+    }
+}
+
+/// What an image has at a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ImageEntry {
+    /// Nothing.
+    Absent,
+    /// A directory.
+    Directory,
+    /// A regular file, with its path on the host.
+    File(PathBuf),
+    /// A device, a socket or a FIFO.
+    Special,
 }

@@ -31,7 +31,7 @@ mod store;
 pub use credential::Credential;
 pub use digest::Digest;
 pub use error::StoreError;
-pub use image::{Image, ImageConfig};
+pub use image::{Image, ImageConfig, ImageEntry};
 pub use import::{ImportOptions, Imported};
 pub use pull::{PullError, RegistryOptions};
 pub use quota::{Limits, Progress};

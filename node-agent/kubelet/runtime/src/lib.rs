@@ -44,7 +44,7 @@ pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;
 pub use runtime::{Choice, Config, Runtime, cleanup, handler_program};
-pub use sandbox::{Freeze, Io, Lease, Sandbox, TerminalSize};
+pub use sandbox::{Freeze, Io, Lease, Sandbox, StartedWith, TerminalSize};
 pub use sandbox_config::SandboxConfig;
 pub use spec::{
     Capabilities, ContainerId, ContainerSpec, ExecSpec, Mount, Propagation, Qos, Resources, SandboxSpec,

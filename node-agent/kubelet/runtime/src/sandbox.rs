@@ -5,6 +5,7 @@ mod bundle;
 mod containers;
 mod counters;
 mod freeze;
+mod inspect;
 mod lease;
 mod lifecycle;
 mod rootfs;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 pub use freeze::Freeze;
+pub use inspect::StartedWith;
 pub use lease::Lease;
 pub(crate) use lifecycle::remove_sandbox;
 pub use streams::{Io, TerminalSize};

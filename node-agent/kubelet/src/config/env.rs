@@ -1,6 +1,6 @@
 //! The variables that a pod gives a container: those of Services, then `envFrom` in order, then `env` in order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVarSource, FileKeySelector};
 
@@ -12,10 +12,31 @@ use crate::objects::{Reference, Sources};
 type ReadFile<'a> = &'a dyn Fn(&FileKeySelector) -> Result<Option<Vec<u8>>, String>;
 
 /// The ConfigMaps and Secrets that the variables of `container` come from.
-pub(super) fn references(container: &Container) -> BTreeSet<Reference> {
+pub(crate) fn references(container: &Container) -> BTreeSet<Reference> {
     let whole = container.env_from.iter().flatten().filter_map(|source| Some(whole_source(source)?.0));
     let keys = container.env.iter().flatten().filter_map(|var| Some(key_source(var.value_from.as_ref()?)?.0));
     whole.chain(keys).collect()
+}
+
+/// The sources that would now give a variable another value than it has in `actual`. A removed key is not noticed.
+pub(crate) fn outdated(container: &Container, sources: &Sources, actual: &Variables) -> BTreeSet<Reference> {
+    let values = |reference: &Reference| Some(sources.answer(reference)?.as_ref()?.variables());
+    let mut expected = BTreeMap::new();
+    for entry in container.env_from.iter().flatten() {
+        let Some((reference, _)) = whole_source(entry) else { continue };
+        for (key, value) in values(&reference).unwrap_or_default() {
+            let name = format!("{}{key}", entry.prefix.as_deref().unwrap_or_default());
+            expected.insert(name, (reference.clone(), value));
+        }
+    }
+    for var in container.env.iter().flatten() {
+        expected.remove(&var.name);
+        let source = var.value_from.as_ref().and_then(key_source);
+        let value = source.and_then(|(reference, key, _)| Some((*values(&reference)?.get(key)?, reference)));
+        expected.extend(value.map(|(value, reference)| (var.name.clone(), (reference, value))));
+    }
+    expected.retain(|name, (_, value)| actual.get(name).map(String::as_bytes) != Some(*value));
+    expected.into_values().map(|(reference, _)| reference).collect()
 }
 
 fn whole_source(source: &EnvFromSource) -> Option<(Reference, Option<bool>)> {
@@ -168,6 +189,17 @@ mod tests {
             "p-password=hunter2",
         ];
         assert_eq!(resolve(json!({"envFrom": env_from, "env": env})).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_source_is_outdated_only_by_a_variable_that_it_sets() {
+        let outdated = |env: Value, password: &str| {
+            let pod = pod_with(json!({"envFrom": [{"secretRef": {"name": "login"}}], "env": env}));
+            outdated(first(&pod), &sources(), &[("password".to_owned(), password.to_owned())].into())
+        };
+        assert!(outdated(json!([]), "hunter2").is_empty());
+        assert_eq!(outdated(json!([]), "old"), [Reference::secret("login")].into());
+        assert!(outdated(json!([{"name": "password", "value": "old"}]), "old").is_empty());
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::eviction::check_not_stopped;
 use crate::fence::Gate;
 use crate::host::Host;
 use crate::images::note_volume_images;
+use crate::launches::Launch;
 use crate::log_files;
 use crate::pod::qos::container_resources;
 use crate::pod::{PodContext, field_path, name, uid};
@@ -128,6 +129,7 @@ impl Operations {
     pub(super) async fn tear_down(&self) -> Result<(), String> {
         // Without a disconnect: a DHCP lease is released through its interface.
         self.stop_sandbox(self.sandbox.as_ref()).await?;
+        self.host.launches.forget(uid(&self.pod));
         self.host.network.tear_down(uid(&self.pod)).await?;
         self.volumes.teardown().await.map_err(|error| error.message)
     }
@@ -189,8 +191,10 @@ impl Operations {
             };
             self.host.record(&self.pod, record);
         };
-        let user = reported_user(&spec.spec.user);
+        let (user, launch) = (reported_user(&spec.spec.user), Launch::of(&spec.spec));
         let started = self.host.metrics.operation("start_container", sandbox.start_container(spec)).await;
+        let was_refused = matches!(started, Err(StartError::Start(_)));
+        self.host.launches.record(uid(&self.pod), &container.name, Launch { was_refused, ..launch });
         if started.is_err() {
             self.host.metrics.container_failed_to_start(&self.pod);
         }
@@ -292,6 +296,11 @@ impl Operations {
 
     /// A signal that is lost does no harm: SIGKILL is repeated until the container has exited.
     pub(super) async fn signal(self, id: String, signal: Signal) -> Done {
+        if let Some(sandbox) = self.sandbox.clone().filter(|_| !self.terminating.is_cancelled())
+            && let Ok(Some(listeners)) = spawn_blocking(move || sandbox.listeners()).await
+        {
+            self.host.launches.record_stop(uid(&self.pod), listeners);
+        }
         if let Some(sandbox) = &self.sandbox
             && let Err(error) = sandbox.signal(&id.into(), signal).await
         {

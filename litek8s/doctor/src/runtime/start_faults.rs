@@ -1,0 +1,130 @@
+//! Why a container's program cannot be executed, by what its node has found in the image and the mounts. Pure.
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use litek8s_inspect::objects::containers;
+use litek8s_podspec::facts::{ContainerFacts, StartFault};
+use litek8s_podspec::{MEMORY, container_limits};
+
+use super::mounts::mount_of;
+use crate::inspections::{Explanation, Inspection};
+
+/// No OCI runtime starts a process in less memory.
+const MIN_MEMORY_BYTES: i64 = 256 << 10;
+
+/// For a container that its runtime has refused to start.
+pub(super) fn of_refusal(pod: &Pod, container: &str, facts: Inspection<'_>) -> Explanation {
+    let spec = containers(pod).find(|one| one.name == container);
+    let limit = spec
+        .map(|spec| container_limits(spec).get(MEMORY))
+        .filter(|bytes| (1..MIN_MEMORY_BYTES).contains(bytes));
+    if let Some(bytes) = limit {
+        let fix = "raise the container's resources.limits.memory; write Mi for mebibytes, because m means a \
+                   thousandth of a byte";
+        return Explanation::new(format!("the container's memory limit is {bytes} bytes"), fix);
+    }
+    facts.map_or_else(Explanation::not_checked, |_| of_program(pod, container, facts).unwrap_or_default())
+}
+
+/// `None` unless the node has found a fault.
+pub(super) fn of_program(pod: &Pod, container: &str, facts: Inspection<'_>) -> Option<Explanation> {
+    let spec = containers(pod).find(|one| one.name == container)?;
+    let ContainerFacts { program, fault, .. } = facts.ok()?.containers.get(container)?;
+    let volume = |path: &str| mount_of(pod, spec, path).map_or("", |(_, volume)| volume.name.as_str());
+    Some(match fault.as_ref()? {
+        StartFault::Missing if program.contains(' ') => Explanation::new(
+            format!("the image has no program \"{program}\""),
+            "correct the container's command: each of its words must be an item of the list",
+        ),
+        StartFault::Missing => Explanation::new(
+            format!("neither the image nor a volume has the program {program}"),
+            "correct the container's command, which must be a program in the image",
+        ),
+        StartFault::Hidden { mount } => Explanation::new(
+            format!(
+                "the volume {} is mounted over {mount}, and hides the image's program {program}",
+                volume(mount)
+            ),
+            "mount the volume at another path, or mount its files one by one with subPath",
+        ),
+        StartFault::NotExecutable { mount: Some(mount) } => Explanation::new(
+            format!("{program} is not executable"),
+            format!("set defaultMode: 0755 on the volume {}", volume(mount)),
+        ),
+        StartFault::NotExecutable { mount: None } => Explanation::new(
+            format!("{program} is not executable"),
+            "make the file executable in the image, or start it through its interpreter",
+        ),
+        StartFault::OtherArchitecture => Explanation::new(
+            format!("{program} is built for another CPU architecture than the node's"),
+            "use an image for the node's architecture, or select other nodes by the label kubernetes.io/arch",
+        ),
+        StartFault::MissingInterpreter { path } => Explanation::new(
+            format!(
+                "{program} needs {}, which the image does not have",
+                path.as_deref().unwrap_or("an interpreter")
+            ),
+            "use an image that has it; if the program is a script, you can also change its #! line",
+        ),
+        StartFault::WindowsLineEndings => Explanation::new(
+            format!("the #! line of {program} ends with a carriage return"),
+            "save the script with Unix line endings",
+        ),
+        StartFault::NoShebang => Explanation::new(
+            format!("{program} is a script without a #! line"),
+            "start the script with a line such as #!/bin/sh",
+        ),
+        StartFault::DirectoryOverFile { mount } => Explanation {
+            evidence: Some(format!("a directory is mounted at {mount}, where the image has a file")),
+            fix: sub_path_fix(pod, spec, mount),
+        },
+        StartFault::FileOverDirectory { mount } => Explanation::new(
+            format!("a file is mounted at {mount}, where the image has a directory"),
+            "add the file's name to the mountPath",
+        ),
+        StartFault::Other | _ => return None,
+    })
+}
+
+/// A `subPath` that the volume lacks becomes a directory.
+fn sub_path_fix(pod: &Pod, container: &Container, path: &str) -> Option<String> {
+    let (mount, volume) = mount_of(pod, container, path)?;
+    let name = &volume.name;
+    Some(match mount.sub_path.as_ref().or(mount.sub_path_expr.as_ref()).filter(|part| !part.is_empty()) {
+        Some(part) => {
+            format!("correct the subPath {part}, which must be a file that exists in the volume {name}")
+        }
+        None => format!(
+            "to mount a single file of the volume {name}, name that file in the volumeMount's subPath"
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use litek8s_podspec::facts::PodFacts;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_refused_container_gets_a_fix_only_for_a_cause_that_was_observed() {
+        let pod = |memory: &str| {
+            let container = json!({"name": "c", "resources": {"limits": {"memory": memory}},
+                "volumeMounts": [{"name": "conf", "mountPath": "/bin"}]});
+            from_value(
+                json!({"metadata": {}, "spec": {"volumes": [{"name": "conf"}], "containers": [container]}}),
+            )
+            .unwrap()
+        };
+        let facts = |fault| -> PodFacts {
+            from_value(json!({"containers": {"c": {"program": "web", "fault": fault}}})).unwrap()
+        };
+        let hidden = of_refusal(&pod("1Gi"), "c", Ok(&facts(json!({"kind": "hidden", "mount": "/bin"}))));
+        assert!(hidden.fix.is_some() && hidden.after("").contains("conf is mounted over /bin"), "{hidden:?}");
+        for fault in [json!(null), json!({"kind": "ofALaterRelease"})] {
+            assert_eq!(of_refusal(&pod("1Gi"), "c", Ok(&facts(fault))), Explanation::default());
+        }
+        assert_eq!(of_refusal(&pod("1Gi"), "c", Err("no answer")), Explanation::not_checked("no answer"));
+        assert!(of_refusal(&pod("128m"), "c", Err("no answer")).fix.unwrap().contains("mebibytes"));
+    }
+}
