@@ -12,6 +12,9 @@ interface Routes {
   chain: { findings: Finding[]; chain?: ChainLink[]; nearby?: Finding[] };
   restore_points: { points: RestorePoint[]; gaps: string[] };
   logs: string;
+  manifest: string;
+  /** `time` is in Unix microseconds. */
+  log_search: { lines: { time: number; source: string; text: string }[]; searched: number; gaps: string[] };
   servers: { servers: Server[] };
   query: { data: { result: { metric: Labels; value: [number, string] }[] } };
   query_range: { data: { result: RangeSeries[] }; warnings?: string[] };
@@ -78,6 +81,9 @@ interface ClusterNode {
   podNetworks: string[];
   version: string;
   pods: number | null;
+  cores: number | null;
+  /** In bytes. */
+  memory: number | null;
   evidence: string | null;
 }
 

@@ -4,6 +4,8 @@
 mod application;
 #[path = "ui/chromium.rs"]
 mod chromium;
+#[path = "ui/workload.rs"]
+mod workload;
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -106,11 +108,13 @@ async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     browser.open(&admin.url)?;
     markup_stays_text(&mut browser)?;
     application::install(&cluster)?;
+    workload::install(&cluster)?;
     browser.open(&home.url)?;
     a_policy_shows_in_the_matrix(&mut browser, &cluster)?;
     servers_findings_and_metrics_are_shown(&mut browser)?;
     application::a_host_name_leads_to_the_crash(&mut browser)?;
     application::fill_and_drops_are_shown(&mut browser)?;
+    workload::is_understood(&mut browser, &cluster)?;
     a_cut_shows_the_relay(&mut browser, &cluster)?;
     application::remove(&cluster)?;
     findings_lead_and_the_network_is_shown(&mut browser, &cluster)?;

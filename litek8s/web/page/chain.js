@@ -1,9 +1,11 @@
 // A table of objects, and beside it what the selected one depends on, as `litek8s doctor KIND/NAME` follows it.
 
 import { use } from "./api.js";
+import { commands } from "./commands.js";
 import { h } from "./dom.js";
 import { SEVERITY_TONES, findingList } from "./findings.js";
 import { counted } from "./format.js";
+import { manifest } from "./manifest.js";
 import { block, card, closeLink, empty, field, missing, notices, pill, table, when } from "./parts.js";
 import { changed, objectLink, parameter } from "./route.js";
 
@@ -64,6 +66,8 @@ function panel({ kind, namespace, name }, details) {
       ];
     }),
     details,
+    manifest(kind, namespace, name),
+    commands(kind, namespace, name),
   );
 }
 

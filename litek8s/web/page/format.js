@@ -54,3 +54,8 @@ export function roles(node) {
 
 /** Orders names with their numbers by value: node-2 comes before node-10. */
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
+
+/** Removes the sequences that set colours on a terminal. @param {string} text */
+export function withoutColours(text) {
+  return text.replace(/\x1b\[[0-9;]*m/g, "");
+}

@@ -1,7 +1,7 @@
 // The elements that several views share.
 
 import { h } from "./dom.js";
-import { age } from "./format.js";
+import { age, quantity } from "./format.js";
 import { change, changed, parameter, to } from "./route.js";
 
 /** @param {Tone} tone @param {Child} text */
@@ -32,6 +32,19 @@ export function banner(tone, ...text) {
 /** Shows the parts between backticks as code. @param {string} text */
 export function withCode(text) {
   return text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+}
+
+/** A bar that shows how full something is. @param {number} used @param {number} total @param {Child} note */
+export function fill(used, total, note) {
+  const percent = Math.ceil((100 * used) / total);
+  if (!Number.isFinite(percent)) return h("span.muted", {}, "not measured");
+  const bar = h("span.fill", { class: percent >= 90 ? "warn" : "accent", style: { "--fill": `${percent}%` } });
+  return h("div.line", {}, bar, `${percent}%`, h("span.muted", {}, note));
+}
+
+/** As in `df`, reserved blocks do not count as free. */
+export function diskFill(used = NaN, free = NaN) {
+  return fill(used, used + free, `${quantity(free, "B")} free`);
 }
 
 /** @param {string} name */

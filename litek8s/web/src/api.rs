@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,8 @@ use litek8s_inspect::{Network, NodeState, Scope, Snapshot, request};
 use serde_json::Value;
 
 use crate::connect::Target;
+use crate::log_search::LogSearch;
+use crate::manifest;
 use crate::memo::Memo;
 use crate::reply::{Cause, Failure, json};
 use crate::view::{self, policy};
@@ -20,6 +22,8 @@ use crate::watch::Shared;
 
 /// How long answers are kept that list several kinds.
 const MAX_AGE: Duration = Duration::from_secs(10);
+/// How long the answers of the nodes' probes are kept. Each round connects to a pod of every Service.
+const PROBES_MAX_AGE: Duration = Duration::from_secs(30);
 /// Listing them opens the backup repository, whose requests may cost money.
 const RESTORE_POINTS_MAX_AGE: Duration = Duration::from_secs(60);
 const LOG_LINES: &str = "500";
@@ -31,6 +35,7 @@ pub(crate) struct Api {
     target: Target,
     objects: Shared,
     diagnosis: Memo<Arc<Diagnosis>>,
+    latest_diagnosis: Mutex<Option<Arc<Diagnosis>>>,
     network: Memo,
     placements: Memo,
     restore_points: Memo<Arc<Value>>,
@@ -43,6 +48,7 @@ impl Api {
             target,
             objects,
             diagnosis: Memo::new(MAX_AGE),
+            latest_diagnosis: Mutex::default(),
             network: Memo::new(MAX_AGE),
             placements: Memo::new(MAX_AGE),
             restore_points: Memo::new(RESTORE_POINTS_MAX_AGE),
@@ -58,6 +64,15 @@ impl Api {
             "details" => {
                 let (kind, namespace, name) = (query.get("kind"), query.get("namespace"), query.get("name"));
                 json(&view::details::details(&self.objects.read(), kind, namespace, name))
+            }
+            "manifest" => {
+                let path = manifest::path(query.get("kind"), query.get("namespace"), query.get("name"))?;
+                json(&manifest::yaml(request::json(&self.client, &path).await?)?)
+            }
+            "log_search" => {
+                let workload = [query.get("kind"), query.get("namespace"), query.get("name")];
+                let search = LogSearch::new(&self.objects.read(), workload, query.get("text"))?;
+                json(&search.run(&self.client).await)
             }
             "policy" => self.policy(&query).await,
             "placements" => self.placements().await,
@@ -136,7 +151,16 @@ impl Api {
 
     async fn diagnosis(&self) -> Result<Arc<Diagnosis>, Failure> {
         let client = self.client.clone();
-        let diagnose = async move { Ok(Arc::new(Diagnosis::read(client, Mode::ReadOnly).await)) };
+        let latest = || self.latest_diagnosis.lock().unwrap_or_else(PoisonError::into_inner);
+        let diagnose = async move {
+            let earlier = latest().clone();
+            let diagnosis = Arc::new(match earlier {
+                Some(earlier) => earlier.again(client, Mode::Probe, PROBES_MAX_AGE).await,
+                None => Diagnosis::read(client, Mode::Probe).await,
+            });
+            *latest() = Some(diagnosis.clone());
+            Ok(diagnosis)
+        };
         // A node that fails or returns is diagnosed at once.
         let failed = self.objects.read().states.iter().filter(|node| node.state != NodeState::Ready).count();
         self.diagnosis.get(failed as u64, Box::pin(diagnose)).await

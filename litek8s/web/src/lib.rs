@@ -9,6 +9,8 @@ mod assets;
 mod browser;
 mod connect;
 mod guard;
+mod log_search;
+mod manifest;
 mod memo;
 mod reply;
 mod server;

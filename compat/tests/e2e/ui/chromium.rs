@@ -144,11 +144,32 @@ impl Chromium {
     /// Writes `NAME.png` into the directory `$SCREENSHOTS`, if that is set.
     pub(super) fn screenshot(&mut self, name: &str) -> Result<()> {
         let Some(directory) = std::env::var_os("SCREENSHOTS") else { return Ok(()) };
-        let screen = json!({"width": 1280, "height": 800, "deviceScaleFactor": 1.5, "mobile": false});
-        self.call("Emulation.setDeviceMetricsOverride", &screen)?;
+        self.resize(1280)?;
+        self.capture(Path::new(&directory), name)
+    }
+
+    /// Checks that the page fits a phone, and takes a screenshot at both widths.
+    pub(super) fn fits_a_phone(&mut self, name: &str) -> Result<()> {
+        self.resize(390)?;
+        let overflow =
+            self.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth")?;
+        anyhow::ensure!(overflow == 0, "{name} is {overflow} pixels too wide for a phone");
+        if let Some(directory) = std::env::var_os("SCREENSHOTS") {
+            self.capture(Path::new(&directory), &format!("{name}-phone"))?;
+        }
+        self.resize(1280)?;
+        self.screenshot(name)
+    }
+
+    fn resize(&mut self, width: u32) -> Result<()> {
+        let screen = json!({"width": width, "height": 800, "deviceScaleFactor": 1.5, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", &screen).map(drop)
+    }
+
+    fn capture(&mut self, directory: &Path, name: &str) -> Result<()> {
         let picture = self.call("Page.captureScreenshot", &json!({}))?;
         let bytes = BASE64_STANDARD.decode(picture["data"].as_str().context("no picture")?)?;
-        Ok(std::fs::write(Path::new(&directory).join(format!("{name}.png")), bytes)?)
+        Ok(std::fs::write(directory.join(format!("{name}.png")), bytes)?)
     }
 
     /// Replaces the text of an input, and submits its form.

@@ -1,6 +1,8 @@
 // The panel beside the picture: what needs attention, or everything about the selected node.
 
 import { use } from "../api.js";
+import { commands } from "../commands.js";
+import { manifest } from "../manifest.js";
 import { h } from "../dom.js";
 import { diagnosis, findingList, findingsAbout } from "../findings.js";
 import { age, byName, counted, nat, quantity, roles, roundTrip } from "../format.js";
@@ -136,5 +138,7 @@ export function nodePanel(node, cluster, pairs, metrics) {
     own.length > 0 &&
       block("Other nodes", h("div.peers.scroll", {}, h("table", {}, h("tbody", {}, exceptionsFirst.map(row))))),
     details(use("details", 2, { kind: "Node", name })),
+    manifest("Node", "", name),
+    commands("Node", "", name),
   );
 }

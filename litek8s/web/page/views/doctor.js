@@ -1,4 +1,4 @@
-// The findings of `litek8s doctor`, without its probes.
+// The findings of `litek8s doctor`.
 
 import { h } from "../dom.js";
 import { SEVERITY_TONES, diagnosis, findingList } from "../findings.js";
@@ -20,7 +20,7 @@ export function doctorView() {
       h("div.tiles.areas", {}, areas.map(tile)),
       card(
         "Findings",
-        h("span.muted", {}, "Based on what the nodes report. Run litek8s doctor to send probes as well."),
+        h("span.muted", {}, "The nodes send probes every 30 s while this page is open."),
         findingList(findings, 50) || empty("No problems found."),
       ),
     ];

@@ -2,12 +2,10 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
-import { age } from "../format.js";
+import { age, withoutColours } from "../format.js";
 import { banner, choice, empty, when } from "../parts.js";
 import { parameter } from "../route.js";
 
-/** The sequences that set colours on a terminal. */
-const COLOURS = /\x1b\[[0-9;]*m/g;
 const RUNS = [
   ["false", "Current run"],
   ["true", "Previous run"],
@@ -64,6 +62,6 @@ export function logs(namespace, pod) {
       pod.restarts > 0 && choice("Run", "previous", RUNS, previous),
     ),
     pod.crashes.map(crashBanner),
-    when(answer, (text) => (text ? h("pre.log", props, text.replace(COLOURS, "")) : empty("The log is empty."))),
+    when(answer, (text) => (text ? h("pre.log", props, withoutColours(text)) : empty("The log is empty."))),
   );
 }

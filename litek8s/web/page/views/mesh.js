@@ -185,7 +185,7 @@ function workloadsTile() {
   const { length } = all.filter(({ kind, namespace, name }) => found.has(`${kind} ${namespace}/${name}`));
   if (!diagnosis().data) return tile("workloads", "Workloads", "idle", all.length, "in total");
   return length
-    ? tile("workloads", "Workloads", "warn", share(length, all.length), "failing")
+    ? tile("workloads", "Workloads", "warn", share(all.length - length, all.length), `healthy, ${length} failing`)
     : tile("workloads", "Workloads", "good", all.length, "none is failing");
 }
 

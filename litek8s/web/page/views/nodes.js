@@ -3,9 +3,9 @@
 import { use } from "../api.js";
 import { h } from "../dom.js";
 import { findingsAbout } from "../findings.js";
-import { byName, nat, quantity, roles } from "../format.js";
+import { byName, counted, nat, quantity, roles } from "../format.js";
 import { instant } from "../metrics.js";
-import { card, empty, facts, field, missing, nodeLink, notices, pill, table, when } from "../parts.js";
+import { card, diskFill, empty, facts, field, fill, missing, nodeLink, notices, pill, table, when } from "../parts.js";
 import { parameter } from "../route.js";
 
 /** @param {Cluster} cluster */
@@ -54,6 +54,8 @@ function nodeTable({ nodes, vips, notices }) {
   if (!shown.length) return empty(missing(notices, "Node") ?? "No nodes.");
   const cores = instant("rate(node_cpu_usage_seconds_total[1m])", "node").values;
   const memory = instant("node_memory_working_set_bytes", "node").values;
+  const used = instant("node_filesystem_size_bytes - node_filesystem_avail_bytes", "node").values;
+  const free = instant("node_filesystem_avail_bytes", "node").values;
   const row = (/** @type {ClusterNode} */ node) =>
     h(
       "tr",
@@ -69,12 +71,11 @@ function nodeTable({ nodes, vips, notices }) {
       ),
       h("td", {}, node.pods),
       h("td", {}, !missing(notices, "VipAddress") && vips.filter((vip) => vip.node === node.name).length),
-      h("td", {}, cores.get(node.name)?.toFixed(2)),
-      h("td", {}, memory.has(node.name) && quantity(memory.get(node.name) ?? 0, "B")),
+      h("td", {}, fill(cores.get(node.name) ?? NaN, node.cores ?? NaN, `of ${counted(node.cores ?? 0, "core")}`)),
+      h("td", {}, fill(memory.get(node.name) ?? NaN, node.memory ?? NaN, `of ${quantity(node.memory ?? 0, "B")}`)),
+      h("td", {}, diskFill(used.get(node.name), free.get(node.name))),
       h("td.muted", {}, node.version),
     );
-  return table(
-    ["Name", "Status", "Roles", "Address", "NAT", "Pods", "VIPs", "Cores in use", "Memory in use", "Version"],
-    shown.map(row),
-  );
+  const columns = ["Name", "Status", "Roles", "Address", "NAT", "Pods", "VIPs", "CPU", "Memory", "Disk", "Version"];
+  return h("div.nodes", {}, table(columns, shown.map(row)));
 }

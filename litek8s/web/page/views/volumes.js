@@ -3,9 +3,9 @@
 import { use } from "../api.js";
 import { chainTable } from "../chain.js";
 import { h } from "../dom.js";
-import { age, quantity } from "../format.js";
+import { age } from "../format.js";
 import { NO_METRICS, instant } from "../metrics.js";
-import { block, empty, pill, table, when } from "../parts.js";
+import { block, diskFill, empty, pill, table, when } from "../parts.js";
 import { restorePoints } from "./restore-points.js";
 
 const ABOUT = { title: "Volumes", kinds: ["PersistentVolumeClaim"], columns: ["Status", "Node", "Class", "Size", "File system", "Last backup"] };
@@ -20,7 +20,7 @@ export function volumesView() {
   return when(use("inventory", 3), ({ claims, unbound, notices }) =>
     chainTable({ ...ABOUT, details: restorePoints, note: [note, withoutClaim(unbound)] }, claims, notices, (claim) => {
       const key = `${claim.namespace} ${claim.name}`;
-      const filled = fill(used.values.get(key), free.values.get(key));
+      const filled = diskFill(used.values.get(key), free.values.get(key));
       return [claim.phase, claim.nodes.join(", "), claim.class, claim.capacity, filled, lastBackup(claim)];
     }),
   );
@@ -41,12 +41,4 @@ function lastBackup({ backup }) {
   if (backup?.state === "repositoryMissing") return pill("bad", "repository missing");
   if (backup?.state === "notCovered") return pill("warn", "not covered");
   return backup?.state === "none" ? pill("warn", "none") : h("span.muted", {}, backup?.state ?? "unknown");
-}
-
-/** As in `df`, reserved blocks do not count as free. */
-function fill(used = NaN, free = NaN) {
-  const percent = Math.ceil((100 * used) / (used + free));
-  if (Number.isNaN(percent)) return h("span.muted", {}, "not measured");
-  const bar = h("span.fill", { class: percent >= 90 ? "warn" : "accent", style: { "--fill": `${percent}%` } });
-  return h("div.line", {}, bar, `${percent}%`, h("span.muted", {}, `${quantity(free, "B")} free`));
 }

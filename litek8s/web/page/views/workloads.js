@@ -1,9 +1,12 @@
 // Workloads with their pods; for the selected one its pods' logs, Events, labels and annotations.
 
 import { use } from "../api.js";
+import { commands } from "../commands.js";
 import { h } from "../dom.js";
 import { findingList, findingsAbout } from "../findings.js";
-import { age, counted } from "../format.js";
+import { age, counted, quantity } from "../format.js";
+import { manifest } from "../manifest.js";
+import { instant } from "../metrics.js";
 import {
   block,
   card,
@@ -21,6 +24,7 @@ import {
   when,
 } from "../parts.js";
 import { changed, parameter } from "../route.js";
+import { logSearch } from "./log-search.js";
 import { logs } from "./logs.js";
 
 const MAX_ROWS = 300;
@@ -28,7 +32,7 @@ const MAX_DOTS = 24;
 /** @type {Record<Pod["health"], Tone>} */
 const TONES = { ready: "good", waiting: "warn", failing: "bad", finished: "idle" };
 /** Closes everything below a workload. */
-const NO_POD = { pod: "", container: "", previous: "" };
+const NO_POD = { pod: "", container: "", previous: "", find: "" };
 
 /** @param {Workload} workload */
 function id({ kind, namespace, name }) {
@@ -55,26 +59,44 @@ export function workloadsView(cluster) {
       choice("Node", "node", [["", "All nodes"], ...cluster.nodes.map(({ name }) => [name])]),
       field("Filter", "filter", "oninput"),
     ];
-    const rows = shown.slice(0, MAX_ROWS).map((workload) => row(workload, workload === selected, !missing(all, "Pod")));
+    const usage = podUsage();
+    // Beside a panel, which shows the usage of each pod, the list has no room for it.
+    const [usageColumns, listUsage] = selected ? [[], () => null] : [["CPU", "Memory"], usage];
+    const rows = shown.slice(0, MAX_ROWS).map((one) => row(one, one === selected, !missing(all, "Pod"), listUsage));
     const list = card(
       "Workloads",
       filters,
       rows.length
-        ? table(["Name", "Kind", "Ready", "Pods", "Restarts"], rows)
+        ? table(["Name", "Kind", "Ready", "Pods", "Restarts", ...usageColumns], rows)
         : empty(missing(all, "Pod") ?? "No workloads."),
       shown.length > MAX_ROWS && empty(`${shown.length - MAX_ROWS} more; use a filter.`),
     );
     return [
       notices(all),
       selected
-        ? h("div.split.even", {}, list, h("aside.selection", {}, panel(selected)))
+        ? h("div.split.even", {}, list, h("aside.selection", {}, panel(selected, usage)))
         : h("div.split.single", {}, list),
     ];
   });
 }
 
-/** @param {Workload} workload @param {boolean} selected @param {boolean} podsKnown */
-function row(workload, selected, podsKnown) {
+/** @typedef {(namespace: string, pods: Pod[]) => Child} Usage The cells with what these pods use together. */
+
+/** @returns {Usage} */
+function podUsage() {
+  const cores = instant("rate(pod_cpu_usage_seconds_total[1m])", "namespace", "pod").values;
+  const memory = instant("pod_memory_working_set_bytes", "namespace", "pod").values;
+  return (namespace, pods) => {
+    const cell = (/** @type {Map<string, number>} */ values, /** @type {(sum: number) => string} */ format) => {
+      const known = pods.flatMap(({ name }) => values.get(`${namespace} ${name}`) ?? []);
+      return h("td.usage", {}, known.length > 0 && format(known.reduce((sum, one) => sum + one)));
+    };
+    return [cell(cores, (sum) => `${Math.ceil(1000 * sum)}m`), cell(memory, (sum) => quantity(sum, "B"))];
+  };
+}
+
+/** @param {Workload} workload @param {boolean} selected @param {boolean} podsKnown @param {Usage} usage */
+function row(workload, selected, podsKnown, usage) {
   const { kind, namespace, name, pods } = workload;
   const dot = (/** @type {Pod} */ pod) =>
     h("span.dot", { class: TONES[pod.health], title: `${pod.name}: ${pod.status}` });
@@ -107,11 +129,12 @@ function row(workload, selected, podsKnown) {
       ),
     ),
     h("td", {}, podsKnown && pods.reduce((sum, pod) => sum + pod.restarts, 0)),
+    usage(namespace, pods),
   );
 }
 
-/** @param {Workload} workload */
-function panel({ kind, namespace, name, schedule, pods }) {
+/** @param {Workload} workload @param {Usage} usage */
+function panel({ kind, namespace, name, schedule, desired, pods }, usage) {
   const pod =
     pods.find((pod) => pod.name === parameter("pod")) ?? pods.find((pod) => pod.health === "failing") ?? pods.at(0);
   const podRow = (/** @type {Pod} */ one) =>
@@ -126,6 +149,7 @@ function panel({ kind, namespace, name, schedule, pods }) {
       h("td", {}, pill(TONES[one.health], one.status)),
       h("td", {}, one.node && nodeLink(one.node)),
       h("td", {}, h("code", {}, one.address)),
+      usage(namespace, [one]),
       h("td.muted", { title: counted(one.restarts, "restart") }, age(one.created)),
     );
   return card(
@@ -141,6 +165,9 @@ function panel({ kind, namespace, name, schedule, pods }) {
       pods.length ? h("div.peers.scroll", {}, h("table", {}, h("tbody", {}, pods.map(podRow)))) : empty("None."),
     ),
     pod && logs(namespace, pod),
+    pod && logSearch(kind, namespace, name),
+    manifest(kind, namespace, name),
+    commands(kind, namespace, name, { pod: pod?.name, replicas: desired }),
     details(use("details", 2, { kind, namespace, name })),
   );
 }

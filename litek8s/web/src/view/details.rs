@@ -9,9 +9,7 @@ use serde::Serialize;
 
 use super::events::{EventView, newest};
 use super::{Notice, notices};
-
-/// It repeats the whole object, with the values of its environment variables.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+use crate::manifest::LAST_APPLIED;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Details {

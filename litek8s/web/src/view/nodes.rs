@@ -7,6 +7,7 @@ use kube::ResourceExt;
 use litek8s_crds::{names, relays};
 use litek8s_inspect::objects::nat;
 use litek8s_inspect::{Access, NodeState, NodeStates, Snapshot};
+use litek8s_podspec::{CPU, MEMORY, quantity};
 use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
 
@@ -29,6 +30,9 @@ pub(super) struct NodeView {
     version: String,
     /// The pods that have not finished; `None` unless all pods are known.
     pods: Option<usize>,
+    /// Its capacity: processor cores, and bytes of memory.
+    cores: Option<i64>,
+    memory: Option<i64>,
     /// What was observed of a node that is not ready.
     evidence: Option<String>,
 }
@@ -49,6 +53,7 @@ fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
     let nat = nat(node);
     let (spec, info) =
         (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.node_info.as_ref()));
+    let capacity = |resource: &str| node.status.as_ref()?.capacity.as_ref()?.get(resource);
     NodeView {
         name,
         ready: state == NodeState::Ready,
@@ -63,6 +68,8 @@ fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
         pod_networks: spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
         version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
         pods,
+        cores: capacity(CPU).map(quantity::units),
+        memory: capacity(MEMORY).map(quantity::units),
         evidence,
     }
 }

@@ -1,0 +1,62 @@
+//! A workload with two replicas that listen only on loopback: its probes, usage, logs, YAML and commands.
+
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::Cluster;
+use serde_json::json;
+
+use super::MARKUP;
+use super::chromium::Chromium;
+use crate::manifests::list;
+
+pub(super) fn install(cluster: &Cluster) -> Result<()> {
+    let script = "echo \"Needle $0\"; echo hay; exec httpd -f -p 127.0.0.1:80";
+    let container = json!({"name": "c", "image": "localhost/busybox:debian", "command": ["sh", "-c", script, MARKUP],
+        "env": [{"name": "MODE", "value": "fast"}, {"name": "DB_PASSWORD", "value": "hunter2"}]});
+    let labels = json!({"app": "wiki"});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}});
+    cluster.kubectl.apply(&list(&[
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "wiki"},
+            "spec": {"replicas": 2, "selector": {"matchLabels": labels}, "template": template}}),
+    ]))?;
+    Ok(())
+}
+
+pub(super) fn is_understood(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
+    cluster.kubectl.ok(&["expose", "deployment", "wiki", "--port=80"])?;
+    browser.click("nav a", "Nodes")?;
+    for note in ["core", "B free"] {
+        browser.sees(".nodes td:has(.fill)", note)?;
+    }
+    browser.fits_a_phone("nodes")?;
+
+    browser.click("nav a", "Workloads")?;
+    browser.sees("td.usage", "B")?;
+    browser.click("a.name", "default/wiki")?;
+    browser.sees("aside tr.selected td.usage", "B")?;
+    browser.evaluate(
+        "{ const input = document.querySelector('aside input'); input.value = 'needle'; input.dispatchEvent(new Event('change')) }",
+    )?;
+    browser.sees("pre.matches:has(span ~ span)", &format!("Needle {MARKUP}"))?;
+    browser.click("summary", "YAML")?;
+    browser.sees("pre[aria-label=YAML]", "value: fast")?;
+    browser.click("summary", "Commands")?;
+    let page = browser.evaluate("document.body.textContent")?.to_string();
+    let matches = browser.evaluate("document.querySelector('pre.matches').textContent")?.to_string();
+    ensure!(page.contains("DB_PASSWORD") && !page.contains("hunter2") && !matches.contains("hay"), "{page}");
+    ensure!(browser.evaluate("document.querySelectorAll('#injected').length")? == 0);
+    browser.evaluate("document.querySelector('pre.matches').scrollIntoView({block: 'start'})")?;
+    browser.fits_a_phone("workload")?;
+
+    let scale = browser.evaluate("[...document.querySelectorAll('.commands code')].find(one => one.textContent.includes(' scale ')).textContent")?;
+    let arguments =
+        scale.as_str().and_then(|line| line.strip_prefix("kubectl --context home ")).context("no command")?;
+    cluster.kubectl.ok(&Vec::from_iter(arguments.split(' ')))?;
+    browser.sees("tr.selected .pill", "3/3")?;
+
+    browser.click("nav a", "Services")?;
+    browser.click("tr[data-kind=Service] a.name", "default/wiki")?;
+    browser.sees("tr.selected .pill.warn", "TargetPortClosed")?;
+    browser.sees("aside .findings li", "listens only on 127.0.0.1:80")?;
+    browser.fits_a_phone("closed-port")?;
+    cluster.kubectl.ok(&["delete", "deployment,service", "wiki", "--wait=false"]).map(drop)
+}

@@ -1,0 +1,23 @@
+// An object's YAML. It is fetched only while its section is open.
+
+import { use } from "./api.js";
+import { h } from "./dom.js";
+import { when } from "./parts.js";
+import { change, parameter } from "./route.js";
+
+/** @param {string} kind @param {string} namespace @param {string} name */
+export function manifest(kind, namespace, name) {
+  const open = parameter("yaml") === "open";
+  const ontoggle = (/** @type {Event & { target: HTMLDetailsElement }} */ event) =>
+    change({ yaml: event.target.open ? "open" : "" });
+  const draw = (/** @type {string} */ text) => [
+    h("p.empty", {}, "Values that look like credentials are hidden."),
+    h("pre.code", { tabindex: 0, "aria-label": "YAML" }, text),
+  ];
+  return h(
+    "details.block",
+    { key: "yaml", open: open ? "" : undefined, ontoggle },
+    h("summary", {}, "YAML"),
+    open && when(use("manifest", 5, { kind, namespace, name }), draw),
+  );
+}
