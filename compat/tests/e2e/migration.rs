@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::{litek8s, tool};
+use litek8s_compat::{Cluster, eventually, litek8s, tool};
 use serde_json::{Value, json};
 
 use super::by_hand::{Machines, prints};
@@ -67,6 +67,55 @@ fn manifests_and_a_unit_are_checked() -> Result<()> {
     ensure!(report["works"] == json!({"CustomResourceDefinition": 1, "Job": 1, "Pod": 1}), "{report:#}");
     ensure!(!report.to_string().contains("hunter2"));
     Ok(())
+}
+
+#[tokio::test]
+async fn a_lab_with_cilium_is_told_what_it_loses_and_gets_objects_that_work() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (settings, objects) = (folder.path().join("config.yaml"), folder.path().join("objects.yaml"));
+    fs::write(&settings, "flannel-backend: none\ndisable-kube-proxy: true\ndisable-network-policy: true\n")?;
+    fs::write(&objects, include_str!("migration/cilium.txt"))?;
+    let check = || {
+        let mut command = Command::new(litek8s()?);
+        command.args(["migrate", "check", "-f"]).arg(&objects);
+        anyhow::Ok(command)
+    };
+    let mut command = check()?;
+    command.arg("--k3s-config").arg(&settings);
+    let expected = [
+        ("edit", "flannel-backend", "network plugin"),
+        ("edit", "disable-kube-proxy", "no Service answers"),
+        ("edit", "disable-network-policy", "no NetworkPolicy is enforced"),
+        ("edit", "CiliumNetworkPolicy", "mail.example.org"),
+        ("edit", "CiliumLoadBalancerIPPool", "192.0.2.50-192.0.2.59"),
+        ("edit", "CiliumBGPClusterConfig", "rack: one"),
+        ("note", "IPAddressPool guests", "198.51.100.40-198.51.100.49"),
+        ("note", "BGPPeer", "passwordKey: router"),
+        ("unchecked", "Gadget", "its operator was not found"),
+    ];
+    let report = finds(command, &expected)?;
+    ensure!(!report.to_string().contains("hunter2"));
+
+    let advice =
+        report["findings"].as_array().into_iter().flatten().filter_map(|finding| finding["advice"].as_str());
+    let printed =
+        Vec::from_iter(advice.filter_map(|advice| Some(advice.split_once(":\n")?.1))).join("\n---\n");
+    let cluster = Cluster::up("fromcilium", 1).await?;
+    cluster.kubectl.ok(&["create", "namespace", "shop"])?;
+    eventually("the printed objects to be accepted", || cluster.kubectl.apply(&printed))?;
+    let stored = cluster.kubectl.ok(&["get", "netpol,cnp,vipnetworks,bgppeers", "-A", "-o", "name"])?;
+    ensure!(stored.lines().count() == 7, "{stored}");
+
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: operator}, \
+        rules: [{apiGroups: [example.org], resources: [gadgets], verbs: [watch]}]}";
+    let with_operator = include_str!("migration/cilium.txt").rsplit("---\n").take(2).chain([role]);
+    fs::write(&objects, Vec::from_iter(with_operator).join("\n---\n"))?;
+    let output = check()?.output()?;
+    ensure!(
+        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("1 Gadget"),
+        "{output:?}"
+    );
+    cluster.passed()
 }
 
 #[test]

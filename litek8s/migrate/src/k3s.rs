@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::node::{pod_of, quoted};
 use crate::report::{Judgement, Verdict};
-use crate::{labels, load_balancers, longhorn, network};
+use crate::{corefile, counterparts, labels, load_balancers, longhorn, network};
 
 /// The files in k3s' manifests folder whose work is built in.
 const PACKAGED: &str = "ccm coredns local-storage rolebindings runtimes aggregated-metrics-reader auth-delegator auth-reader \
@@ -23,8 +23,7 @@ const MARKS: [&str; 5] = [
     "svccontroller.k3s.cattle.io/svcname",
     "helmcharts.helm.cattle.io/chart",
 ];
-const COREFILE: &str =
-    "the built-in DNS does not read it: move `forward` and `hosts` to the ConfigMap coredns-custom";
+pub(crate) const NEEDS_TRAEFIK: &str = "it needs Traefik, which is not bundled: install its chart";
 const TRAEFIK: &str = "Traefik is not bundled. Install it, with the valuesContent of your HelmChartConfig as --values:\n\
                        helm upgrade --install traefik traefik --repo https://traefik.github.io/charts --namespace kube-system";
 
@@ -81,7 +80,10 @@ pub(crate) fn replacement(object: &Object) -> Option<Judgement> {
         {
             "it upgrades k3s: leave it out, and upgrade with `litek8s install`".to_owned()
         }
-        ("metallb.io", kind) => return load_balancers::of_metallb(kind, spec),
+        ("metallb.io", kind) => {
+            let (verdict, advice) = load_balancers::of_metallb(kind, spec)?;
+            return Some((verdict, counterparts::with_objects(&advice, &counterparts::of(object))));
+        }
         _ => return None,
     };
     Some((Verdict::Edit, advice))
@@ -104,6 +106,12 @@ fn helm_command(object: &Object, mut spec: HelmChart) -> String {
     format!("there is no Helm controller. Run this{with}:\nhelm upgrade --install {arguments}")
 }
 
+/// Whether the object is the IngressClass that Traefik's chart creates.
+pub(crate) fn is_traefik(object: &Object) -> bool {
+    object.kind.kind == "IngressClass"
+        && object.content["spec"]["controller"] == "traefik.io/ingress-controller"
+}
+
 /// What an object expects of k3s.
 pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
     let spec = pod_of(&object.content).and_then(|pod| pod.spec);
@@ -113,12 +121,12 @@ pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
     if matches!(object.kind.group.as_str(), "traefik.io" | "traefik.containo.us")
         || (object.kind.kind == "Ingress" && (class.is_null() || class == "traefik"))
     {
-        found.push((Verdict::Note, "it needs Traefik, which is not bundled: install its chart".to_owned()));
+        found.push((Verdict::Note, NEEDS_TRAEFIK.to_owned()));
     }
     match object.kind.kind.as_str() {
         "Service" => found.extend(load_balancers::of_service(&object.content)),
         "ConfigMap" if object.name == "coredns" && object.namespace() == Some("kube-system") => {
-            found.push((Verdict::Note, COREFILE.to_owned()))
+            found.push(corefile::judge(&object.content))
         }
         "HorizontalPodAutoscaler" => found.extend(of_autoscaler(&object.content)),
         _ => {}

@@ -9,7 +9,10 @@
 //!
 //! It has no list of what is supported: the code that would run an object says so.
 
+mod cilium_policies;
 mod cluster;
+mod corefile;
+mod counterparts;
 mod gitops;
 mod json;
 mod k3s;
@@ -20,6 +23,7 @@ mod multus;
 mod network;
 mod node;
 mod objects;
+mod operators;
 mod report;
 mod server;
 mod settings;

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::PodSpec;
 use litek8s_manifests::Object;
 
-use crate::multus;
 use crate::report::{Judgement, Verdict};
+use crate::{cilium_policies, counterparts, multus};
 
 const PLUGINS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
 const MULTUS_CHARTS: [&str; 3] = ["multus", "multus-cni", "rke2-multus"];
@@ -62,7 +62,17 @@ pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
             ));
         }
         ("k8s.cni.cncf.io", _) => return multus::of_definition(object),
-        (group, kind) if GROUPS.contains(&group) => counterpart(kind),
+        // Tetragon's, which is no network plugin.
+        ("cilium.io", "TracingPolicy" | "TracingPolicyNamespaced" | "PodInfo") => return None,
+        ("cilium.io", "CiliumNetworkPolicy") => {
+            return Some((Verdict::Edit, cilium_policies::advice(object)));
+        }
+        (group, kind) if GROUPS.contains(&group) => {
+            return Some((
+                Verdict::Edit,
+                counterparts::with_objects(counterpart(kind), &counterparts::of(object)),
+            ));
+        }
         (_, "Gateway" | "Ingress")
             if spec["gatewayClassName"] == "cilium" || spec["ingressClassName"] == "cilium" =>
         {

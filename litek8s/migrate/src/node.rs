@@ -57,7 +57,9 @@ fn config_map(map: &ConfigMap) -> Option<Judgement> {
     let skipped = litek8s_dns::check_coredns_custom(data)?;
     Some((
         Verdict::Edit,
-        format!("{skipped}. Use `forward` and `hosts`, or a DNS server of your own (docs/reference/dns.md)"),
+        format!(
+            "{skipped}. Use `forward`, `hosts` and `rewrite name`, or a DNS server of your own (docs/reference/dns.md)"
+        ),
     ))
 }
 

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::json::{any_string, strings_mut};
 use crate::multus::Networks;
+use crate::operators::{self, Unattended};
 use crate::report::{Cause, Finding, Judgement, Report, Verdict};
 use crate::server::{Response, STORED, Server};
 use crate::variables::UNKNOWN;
@@ -52,6 +53,9 @@ pub(crate) async fn check(
         STORED.iter().position(|kind| *kind == item.object.kind.kind).unwrap_or(STORED.len())
     });
     let networks = Networks::among(items.iter().map(|item| &item.object));
+    let unattended = Unattended::among(items.iter().map(|item| &item.object));
+    // That of a running cluster may be k3s' own.
+    let has_traefik = items.iter().any(|item| item.application.is_some() && k3s::is_traefik(&item.object));
     for item in items {
         if k3s::is_packaged(&item.object) {
             report.not_needed += 1;
@@ -61,7 +65,10 @@ pub(crate) async fn check(
         let (mut judgements, gap) =
             judge(&item, server).await.with_context(|| format!("failed to check {subject}"))?;
         judgements.extend(networks.of_workload(&item.object));
-        match gap {
+        judgements.retain(|(_, advice)| !(has_traefik && advice == k3s::NEEDS_TRAEFIK));
+        let is_unattended =
+            || unattended.of(&item.object).filter(|_| judgements.is_empty() && !item.is_deployer);
+        match gap.or_else(|| Some((Cause::NoOperator, is_unattended()?))) {
             // What it applies stands for it.
             Some((Cause::NoDefinition, _)) if item.is_deployer => {}
             Some((cause, advice)) => report.add(Finding::unchecked(cause, subject, advice).of(application)),
@@ -129,6 +136,8 @@ async fn judge(
         },
     }
     judgements.extend(k3s::dependencies(object));
+    // The values of a deployer are judged in the objects that it applies.
+    judgements.extend(operators::needs(object).filter(|_| !item.is_deployer));
     Ok((judgements, gap))
 }
 

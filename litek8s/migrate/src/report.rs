@@ -51,6 +51,7 @@ pub(crate) enum Cause {
     Encrypted,
     UnknownValue,
     NoDefinition,
+    NoOperator,
     Unlisted,
     NoManifest,
 }
@@ -62,6 +63,7 @@ impl Cause {
             Self::Encrypted => "encrypted",
             Self::UnknownValue => "with unknown values",
             Self::NoDefinition => "without a definition",
+            Self::NoOperator => "without an operator",
             Self::Unlisted => "in no kustomization",
             Self::NoManifest => "not read as manifests",
         }

@@ -10,7 +10,10 @@ fn advice(api_version: &str, kind: &str, mut content: Value) -> String {
         content["metadata"]["name"] = "a".into();
     }
     let object = litek8s_manifests::object(content).unwrap();
-    let others = || [node::judge(&object.content), k3s::dependencies(&object)].concat();
+    let others = || {
+        [node::judge(&object.content), k3s::dependencies(&object), Vec::from_iter(operators::needs(&object))]
+            .concat()
+    };
     format!("{:?}", k3s::replacement(&object).map_or_else(others, |one| vec![one]))
 }
 
@@ -39,6 +42,19 @@ fn the_objects_of_a_network_plugin_get_their_counterparts() {
     has(&advice("gateway.networking.k8s.io/v1", "Gateway", gateway), "another controller");
     let service = json!({"metadata": {"annotations": {"lbipam.cilium.io/ips": "192.0.2.1"}}, "spec": {"type": "LoadBalancer"}});
     has(&advice("v1", "Service", service), "netwrangler.dev/addresses");
+}
+
+#[test]
+fn what_an_operator_needs_from_a_node_counts() {
+    let gpus = |spec: Value| advice("nvidia.com/v1", "ClusterPolicy", json!({"spec": spec}));
+    has(&gpus(json!({})), "Edit, \"the operator's toolkit configures containerd");
+    has(&gpus(json!({"toolkit": {"enabled": false}})), "Unchecked");
+    has(&advice("cilium.io/v1alpha1", "TracingPolicy", json!({})), "Unchecked, \"Tetragon");
+    has(
+        &advice("example.org/v1", "Agent", json!({"spec": {"socket": "/run/containerd/containerd.sock"}})),
+        "Blocked",
+    );
+    assert_eq!(advice("kyverno.io/v1", "ClusterPolicy", json!({})), "[]");
 }
 
 #[test]

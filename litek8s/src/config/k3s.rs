@@ -133,6 +133,23 @@ impl Translation<'_> {
             rules::DIFFERENCES.iter().find(|(names, _)| rules::matches(names, setting))
         {
             (Effect::Differs, *advice)
+        } else if rules::matches("disable-kube-proxy=true", setting) {
+            (
+                Effect::Obsolete,
+                "with this setting no Service answers, because no network plugin can replace the built-in proxy: remove it",
+            )
+        } else if rules::matches("disable-network-policy=true", setting) {
+            let of_plugin = "flannel-backend=none no-flannel=true disable-kube-proxy=true";
+            match self.written.iter().any(|other| rules::matches(of_plugin, other)) {
+                true => (
+                    Effect::Obsolete,
+                    "your network plugin does not come along, so with this setting no NetworkPolicy is enforced: remove it",
+                ),
+                false => (
+                    Effect::Differs,
+                    "no NetworkPolicy is enforced with this setting: remove it unless you want that",
+                ),
+            }
         } else if text.contains("/rancher/k3s") && !matches!(name, "config" | "write-kubeconfig") {
             (
                 Effect::Obsolete,

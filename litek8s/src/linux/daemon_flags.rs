@@ -21,7 +21,14 @@ pub(super) fn program() -> litek8s_install::Program {
 /// What a daemon would say about this command line, for `litek8s migrate check`.
 pub(super) fn findings(arguments: Vec<OsString>) -> anyhow::Result<Vec<Finding>> {
     let Resolved { arguments, remarks, .. } = config::resolve(Cli::command(), arguments)?;
-    let remarks = remarks.0.into_iter().map(|remark| {
+    // A setting that has to go needs no advice on how to use it.
+    let obsolete = remarks.0.iter().filter(|remark| remark.effect == Effect::Obsolete);
+    let obsolete = Vec::from_iter(obsolete.map(|remark| remark.subject.clone()));
+    let remarks = remarks
+        .0
+        .into_iter()
+        .filter(|remark| remark.effect != Effect::Ignored || !obsolete.contains(&remark.subject));
+    let remarks = remarks.map(|remark| {
         let verdict = if matches!(remark.effect, Effect::Refused | Effect::Obsolete) {
             Verdict::Edit
         } else {
