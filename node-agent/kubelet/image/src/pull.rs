@@ -98,10 +98,14 @@ impl Store {
         options: &RegistryOptions,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Image, PullError> {
-        let endpoints = Registries::load(options.file.as_deref())
-            .and_then(|registries| registries.endpoints(reference, options.default_endpoint))
-            .map_err(PullError::Config)?;
+        let registries = Registries::load(options.file.as_deref()).map_err(PullError::Config)?;
+        let endpoints =
+            registries.endpoints(reference, options.default_endpoint).map_err(PullError::Config)?;
         let mut failures = Vec::new();
+        if let Some(problem) = registries.warning {
+            tracing::warn!(%problem, "failed to understand a part of the registries' configuration, skipping it");
+            failures.push(problem);
+        }
         for problem in endpoints.iter().filter_map(|endpoint| endpoint.as_ref().err()) {
             tracing::warn!(%problem, "failed to use a registry endpoint, skipping it");
             failures.push(problem.clone());

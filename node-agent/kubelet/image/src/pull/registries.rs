@@ -1,5 +1,7 @@
 //! k3s' `registries.yaml`: where to ask for an image, and with which certificates and credentials.
 
+mod unknown_keys;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -16,11 +18,14 @@ const DOCKER_HUB_API: &str = "registry-1.docker.io";
 /// The key for all registries that have no entry of their own.
 const WILDCARD: &str = "*";
 
-/// Every key may be present without a value, and unknown keys are ignored, as by k3s.
+/// Every key may be present without a value. Unknown keys are accepted, as by k3s, and reported.
 #[derive(Default, Deserialize)]
 pub(super) struct Registries {
     #[serde(skip)]
     path: PathBuf,
+    /// A message about the unknown keys.
+    #[serde(skip)]
+    pub(super) warning: Option<String>,
     mirrors: Option<BTreeMap<String, Option<Mirror>>>,
     configs: Option<BTreeMap<String, Option<HostConfig>>>,
 }
@@ -101,7 +106,9 @@ impl Registries {
         let parsed: Option<Self> = litek8s_daemon::yaml::parse(text).map_err(|error| {
             format!("{}: {}; see docs/how-to/images.md", path.display(), error.redacted())
         })?;
-        Ok(Self { path: path.to_owned(), ..parsed.unwrap_or_default() })
+        let warning =
+            unknown_keys::find(text).map(|keys| format!("{}: ignored the unknown {keys}", path.display()));
+        Ok(Self { path: path.to_owned(), warning, ..parsed.unwrap_or_default() })
     }
 
     /// The mirrors of the image's registry in their order, then the registry itself. A mistake in one spoils no other.
