@@ -84,7 +84,7 @@ pub(crate) enum Command {
     #[command(subcommand, mut_subcommand("status", with_output))]
     SecretsEncrypt(litek8s_cluster::encryption::command::SecretsEncrypt),
     /// Manage join tokens: create temporary tokens, and rotate the permanent ones
-    #[command(subcommand, mut_subcommand("list", with_output))]
+    #[command(subcommand, mut_subcommand("create", with_output), mut_subcommand("list", with_output))]
     Token(litek8s_cluster::join_tokens::TokenCommand),
     /// Check, rotate and revoke certificates, and replace the CA
     #[command(subcommand, mut_subcommand("check", with_output))]
@@ -194,6 +194,7 @@ pub(crate) enum Snapshot {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Vip {
     /// Show which node holds each virtual IP of a Service, and why
+    #[command(visible_alias = "list")]
     Explain(litek8s_controllers::inspect::Explain),
     /// Show which virtual IPs would move if a node were drained, and to which nodes
     Drain(litek8s_controllers::inspect::Drain),

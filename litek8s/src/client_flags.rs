@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use litek8s_cli::Overrides;
 
 /// Below these, `--kubeconfig` names the cluster to ask. Elsewhere it is a daemon's, or a file to write.
@@ -13,9 +13,30 @@ fn is_client(name: &str) -> bool {
     CLIENTS.split(' ').any(|client| client == name)
 }
 
-/// Adds `--context` to all client commands.
+/// The commands that cover all namespaces unless they get `-n`. A kubectl user types `-A` for that.
+const ALL_NAMESPACES: [&[&str]; 5] =
+    [&["doctor"], &["tree"], &["volume", "list"], &["backup", "list"], &["vip", "explain"]];
+
+/// Adds `--context` to all client commands, and `-A` to those that list.
 pub(crate) fn add(cli: Command) -> Command {
+    let cli = ALL_NAMESPACES.into_iter().fold(cli, with_all_namespaces);
     cli.mut_subcommands(|command| if is_client(command.get_name()) { with_context(command) } else { command })
+}
+
+fn with_all_namespaces(command: Command, path: &[&str]) -> Command {
+    if let Some((name, rest)) = path.split_first() {
+        // Unlike `mut_subcommand`, this keeps the order of the subcommands.
+        return command.mut_subcommands(|inner| {
+            if inner.get_name() == *name { with_all_namespaces(inner, rest) } else { inner }
+        });
+    }
+    let names = Vec::from_iter(command.get_positionals().map(|argument| argument.get_id().clone()));
+    let flag = Arg::new("all-namespaces").long("all-namespaces").short('A').action(ArgAction::SetTrue);
+    command.arg(
+        flag.conflicts_with("namespace")
+            .conflicts_with_all(names)
+            .help("Cover all namespaces, which is also the default without -n"),
+    )
 }
 
 fn with_context(command: Command) -> Command {

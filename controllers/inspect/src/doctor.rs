@@ -163,7 +163,7 @@ impl VipDiagnosis {
             && snapshot.objects.networks.is_empty()
             && snapshot.inputs.services.is_empty();
         match &decision.config {
-            None if only_gateways => {}
+            None if only_gateways || !self.in_use => {}
             None => self.find(
                 true,
                 config,

@@ -206,6 +206,14 @@ impl Claim {
         Ok(Self { namespace: namespace.to_owned(), name: self.name.clone() })
     }
 
+    /// Fails unless this resolved claim exists.
+    pub(crate) async fn require(&self, client: &Client) -> Result<()> {
+        let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &self.namespace);
+        let exists = claims.get_metadata_opt(&self.name).await?.is_some();
+        ensure!(exists, "there is no PVC {self}: see `litek8s volume list`");
+        Ok(())
+    }
+
     /// Fails if the claim has, or is going to get, another volume than `own`, which is at `path`.
     pub(crate) async fn check_free(
         &self,

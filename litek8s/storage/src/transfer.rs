@@ -41,7 +41,7 @@ pub(crate) struct Move {
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Claim,
     /// The destination node
-    #[arg(long, value_name = "NODE", value_parser = litek8s_cli::name_of("Node"), required_unless_present = "cancel")]
+    #[arg(long, visible_alias = "node", value_name = "NODE", value_parser = litek8s_cli::name_of("Node"), required_unless_present = "cancel")]
     to: Option<String>,
     /// The parent directory on the destination node; by default the one for new volumes
     #[arg(long, value_name = "DIR")]

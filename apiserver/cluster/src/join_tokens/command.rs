@@ -80,7 +80,7 @@ impl TokenCommand {
         self.run_as(Format::Text)
     }
 
-    /// Like [`run`](Self::run); `list` prints in the given format.
+    /// Like [`run`](Self::run); `create` and `list` print in the given format.
     pub fn run_as(self, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             let path = format!("{SERVERS_PATH}/{TOKENS}");
@@ -88,7 +88,8 @@ impl TokenCommand {
                 Self::Create { ttl, description, asking } => {
                     let body = json!(Creation { ttl_seconds: ttl, description });
                     let answer = asking.ask_with(Method::POST, &path, Some(&body)).await?;
-                    println!("{}", answer["token"].as_str().context("the server sent no token")?);
+                    let token = answer["token"].as_str().context("the server sent no token")?;
+                    format.print(format!("{token}\n"), &json!({"token": token, "id": id_in(token)?}))?;
                 }
                 Self::List { asking } => {
                     let all: BTreeMap<String, Created> =

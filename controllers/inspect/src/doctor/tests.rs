@@ -37,7 +37,6 @@ fn what_is_missing_and_what_agents_report_is_told() {
     ];
     let told = found(Snapshot { nodes, leases: typed(json!(leases)), ..Snapshot::default() });
     let expected = [
-        (true, "VipConfig default", "NoConfig"),
         (true, "Node b", "AgentSilent"),
         (false, "Node a", "RpFilterStrict"),
         (true, "Node d", "WrongInterface"),

@@ -1,6 +1,6 @@
 //! `litek8s backup list`.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use litek8s_backup::Snapshot;
 use litek8s_daemon::output::{Output, columns, describe_size};
 
@@ -22,8 +22,11 @@ impl List {
         let catalog = Catalog::read(jobs).await?;
         let mut backups = Vec::from_iter(&catalog.backups);
         if let Some(claim) = &self.claim {
-            let claim = claim.resolve(&jobs.client).await?.to_string();
-            backups.retain(|it| it.tags.claim == claim);
+            let claim = claim.resolve(&jobs.client).await?;
+            backups.retain(|it| it.tags.claim == claim.to_string());
+            if backups.is_empty() {
+                claim.require(&jobs.client).await.context("the repository has no backup with that name")?;
+            }
         } else if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
             backups.retain(|it| it.tags.claim.starts_with(&format!("{namespace}/")));
         }

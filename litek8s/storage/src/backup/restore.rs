@@ -45,28 +45,37 @@ pub(super) struct Restore {
     /// Restore only this file or directory, as `litek8s restore files` does. No pod is evicted
     #[arg(long = "path", value_name = "PATH", value_parser = parse_path, conflicts_with_all = ["missing", "other", "node", "folder"])]
     paths: Vec<String>,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl Restore {
     pub(super) async fn run(self, client: &Client, running: Running) -> Result<()> {
-        let Self { claims, missing, from, other, choice, placement, evict, partial, paths } = self;
+        let Self { claims, missing, from, other, choice, placement, evict, partial, paths, dry_run } = self;
+        let consent = Consent { dry_run, ..Consent::GIVEN };
         let (when, released_evict) = (When::from(choice), Some(evict));
         let request = Request { claims, into: other, from, when, placement, partial, released_evict };
         crate::repository::jobs::config(client).await?;
         if missing {
-            return lost::restore(client, running, &request, Consent::GIVEN).await;
+            return lost::restore(client, running, &request, consent).await;
         }
         let sources = Sources::read(client, running).await?;
         if !paths.is_empty() {
-            return restore_files(&sources, &request, paths).await;
+            return restore_files(&sources, &request, paths, consent).await;
         }
         let plan = Plan::new(&sources, &request).await?;
         plan.print().await?;
-        plan.apply().await
+        if consent.ask().await? { plan.apply().await } else { Ok(()) }
     }
 }
 
-async fn restore_files(sources: &Sources, request: &Request, paths: Vec<String>) -> Result<()> {
+async fn restore_files(
+    sources: &Sources,
+    request: &Request,
+    paths: Vec<String>,
+    consent: Consent,
+) -> Result<()> {
     ensure!(request.claims.len() == 1, "--path can restore only one PVC at a time");
     sources.jobs()?;
     let claim = request.claims[0].resolve(&sources.client).await?;
@@ -79,7 +88,7 @@ async fn restore_files(sources: &Sources, request: &Request, paths: Vec<String>)
         to: None,
         no_keep: false,
         when: When { at: None, points: vec![backup.id.clone()] },
-        consent: Consent::GIVEN,
+        consent,
         output: Output::default(),
     };
     files.run(sources).await

@@ -10,8 +10,8 @@ use litek8s_crds::backup::{
     ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, KEYS_PROTECTED, NAME, READY,
     Task,
 };
-use litek8s_daemon::output::describe_size;
-use litek8s_daemon::{errln, outln};
+use litek8s_daemon::errln;
+use litek8s_daemon::output::{Format, Output, describe_size};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -28,13 +28,17 @@ pub(super) struct Run {
     /// cluster state are backed up
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claims: Vec<Claim>,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Run {
     pub(super) async fn run(self, client: &Client) -> Result<()> {
         let mut claims = Vec::new();
         for claim in &self.claims {
-            claims.push(claim.resolve(client).await?.to_string());
+            let claim = claim.resolve(client).await?;
+            claim.require(client).await?;
+            claims.push(claim.to_string());
         }
         let mut meter = Meter::new();
         request(client, &claims, &mut meter).await?;
@@ -55,7 +59,7 @@ impl Run {
         if let Some(exposed) = config.condition(KEYS_PROTECTED).filter(|it| it.status == "False") {
             errln!("warning: {}", exposed.message);
         }
-        report(&config.status.unwrap_or_default(), &claims)
+        report(&config.status.unwrap_or_default(), &claims, self.output.format)
     }
 }
 
@@ -97,23 +101,30 @@ fn activity(config: &BackupConfig) -> String {
     if running.is_empty() { "waiting for the leader".to_owned() } else { running.join("; ") }
 }
 
-fn report(status: &BackupConfigStatus, claims: &[String]) -> Result<()> {
+fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Result<()> {
     let tasks: Vec<(&str, Option<&Task>)> = if claims.is_empty() {
         let all = status.claims.iter().map(|(claim, task)| (claim.as_str(), Some(task)));
         all.chain([(SERVER, Some(&status.server))]).collect()
     } else {
         claims.iter().map(|claim| (claim.as_str(), status.claims.get(claim))).collect()
     };
-    let mut failed = 0;
+    let (mut failed, mut text, mut results) = (0, String::new(), Vec::new());
     for (label, task) in &tasks {
+        let claim = Some(label).filter(|label| **label != SERVER);
         match outcome(status, label, *task) {
-            Ok(text) => outln!("{label}: {text}"),
+            Ok(words) => {
+                text += &format!("{label}: {words}\n");
+                results
+                    .push(json!({"claim": claim, "backup": task.and_then(|task| task.last_backup.as_ref())}));
+            }
             Err(error) => {
                 errln!("{label}: {error}");
+                results.push(json!({"claim": claim, "error": error.to_string()}));
                 failed += 1;
             }
         }
     }
+    format.print(text, &results)?;
     for (claim, reason) in status.not_covered.iter().filter(|(_, it)| claims.is_empty() && it.is_at_risk()) {
         errln!("warning: {claim} is not backed up, because {reason}");
     }
