@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use litek8s_crds::policy::{Action, Id, NodePolicySpec, NodeRules, Policy, PolicyRef, Port, Rule, Tier};
+use litek8s_crds::policy::{
+    Action, DomainName, Id, NodePolicySpec, NodeRules, Policy, PolicyRef, Port, Rule, Tier,
+};
 use litek8s_policy_compiler::model::Connection;
 
 /// The rules of all nodes.
@@ -62,7 +64,9 @@ fn matches(node: &NodeRules, rule: &Rule, connection: &Connection, egress: bool)
 
 fn contains(node: &NodeRules, set: Id, address: IpAddr, port: Option<Port>) -> bool {
     node.sets.get(&set).is_some_and(|set| {
+        // No pod has looked up a domain name.
+        let mut pods = set.pods.iter().filter(|(uid, _)| DomainName::from_entry(uid).is_none());
         set.addresses.contains(&(address, port))
-            || set.pods.iter().any(|(uid, own)| *own == port && node.pods[uid].addresses.contains(&address))
+            || pods.any(|(uid, own)| *own == port && node.pods[uid].addresses.contains(&address))
     })
 }
