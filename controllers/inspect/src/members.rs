@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::finding::{Area, Finding, Severity};
 
-pub(super) const PATH: &str = "/v1-litek8s/servers/:members";
+const PATH: &str = "/v1-litek8s/servers/:members";
 
 /// The servers of a litek8s cluster.
 #[derive(Debug, Deserialize)]
@@ -69,6 +69,14 @@ struct Problem {
 }
 
 impl Members {
+    /// Asks the server, which answers also without a quorum.
+    ///
+    /// # Errors
+    /// When the request fails, as it does on other clusters.
+    pub async fn read(client: &kube::Client) -> Result<Self, super::request::Failure> {
+        super::request::json(client, PATH).await
+    }
+
     /// One line.
     pub fn summary(&self) -> String {
         let live = self.servers.iter().filter(|server| server.live).count();

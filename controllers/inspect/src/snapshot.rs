@@ -30,7 +30,7 @@ use litek8s_crds::v1::{VipGateway, VipNetwork};
 use litek8s_crds::{BgpPeer, MeshPeer, ObservedNetwork, VipConfig, VipGuard, VipPlacement, names};
 
 use super::doctor::MeshDiagnosis;
-use super::members::{self, ApiVip, Members};
+use super::members::{ApiVip, Members};
 use super::node_state::{NodeState, NodeStates};
 use super::objects::controller;
 use super::request::{self, Failure};
@@ -172,7 +172,7 @@ impl Snapshot {
                 let ((), definitions, members) = tokio::join!(
                     snapshot.list_kinds(client, scope),
                     async { if has_definitions { definitions(client).await } else { Definitions::new() } },
-                    request::json::<Members>(client, members::PATH)
+                    Members::read(client)
                 );
                 (snapshot.definitions, snapshot.members) = (definitions, Some(members));
                 snapshot.tls_secrets = secrets::read(client, &snapshot.ingresses).await;

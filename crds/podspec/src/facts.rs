@@ -37,6 +37,8 @@ pub struct ContainerFacts {
     pub fault: Option<StartFault>,
     /// The programs of its `exec` probes that are in neither its image nor its volumes.
     pub missing_probe_programs: Vec<String>,
+    /// The image's files and directories that a ConfigMap or Secret volume hides, at most 64.
+    pub hidden_paths: Vec<String>,
     /// The objects that have changed since the container read them, such as `ConfigMap settings`.
     pub outdated: Vec<String>,
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
-use litek8s_daemon::output::Output;
+use litek8s_daemon::output::{Format, Output};
 use litek8s_inspect::{print_wrapped, request};
 
+use crate::progress::Progress;
 use crate::{Area, Finding, Mode, Report, Severity, chain, examine, local};
 
 /// How long the API may take to say that it is ready before this machine's agent is asked.
@@ -104,10 +105,12 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         },
     };
     let ready = tokio::time::timeout(READY_TIMEOUT, request::text(&client, "/readyz")).await;
+    let is_unready = matches!(&ready, Ok(Err(failure)) if failure.code == Some(500));
     let answers = ready.is_ok_and(|ready| ready.err().is_none_or(|failure| failure.is_forbidden()));
     let asked = if answers { None } else { Some(local::ask().await) };
-    // A slow API is waited for, unless the agent has no server either.
+    // A silent API is waited for, unless the agent has no server either.
     if let Some(Ok(Some(status))) = &asked
+        && !is_unready
         && local::lacks_server(status)
     {
         return Ok(of_agent(Ok(Some(status.clone()))));
@@ -119,8 +122,13 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     };
     let namespace = options.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let of_target = is_narrow.then_some(namespace.as_str());
+    let progress = if options.output.format == Format::Text {
+        Progress::start(is_narrow.then(|| (namespace.clone(), options.target.clone())))
+    } else {
+        Progress::default()
+    };
     let (report, cluster) =
-        examine(client, mode, options.agent_namespace.clone(), of_target, &mut None).await;
+        examine(client, mode, options.agent_namespace.clone(), of_target, &mut None, &progress).await;
     if let Some(cluster) = cluster.as_ref().filter(|_| is_narrow) {
         return chain::follow(report, cluster, &namespace, options.target.as_deref());
     }
@@ -133,9 +141,9 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     if let (Some(target), Some(why)) = (&options.target, report.findings.first()) {
         bail!("failed to check {target}: {}; {}", why.message, why.cure);
     }
-    if let Some(asked) =
-        asked.filter(|_| report.findings.iter().any(|found| found.reason == "ApiUnreachable"))
-    {
+    let is_unreachable = report.findings.iter().any(|found| found.reason == "ApiUnreachable");
+    let is_useful = |asked: &anyhow::Result<_>| is_unreachable || is_unready && matches!(asked, Ok(Some(_)));
+    if let Some(asked) = asked.filter(is_useful) {
         local::check(asked, Severity::Unchecked, &mut report);
     }
     Ok(report)

@@ -7,6 +7,7 @@ use kube::Client;
 use tokio::time::Instant;
 
 use crate::probes::Answer;
+use crate::progress::Progress;
 use crate::{Finding, Mode, Report, Snapshot, chain, examine};
 
 /// A cluster's objects with everything that was found about them.
@@ -31,7 +32,8 @@ impl Diagnosis {
 
     async fn read_with(client: Client, mode: Mode, earlier: Option<(Vec<Answer>, Instant)>) -> Self {
         let (mut answers, at) = earlier.unzip();
-        let (ungrouped, cluster) = examine(client, mode, None, None, &mut answers).await;
+        let (ungrouped, cluster) =
+            examine(client, mode, None, None, &mut answers, &Progress::default()).await;
         Self { ungrouped, cluster, probed: answers.map(|answers| (answers, at.unwrap_or_else(Instant::now))) }
     }
 

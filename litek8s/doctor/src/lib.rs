@@ -37,6 +37,8 @@ mod podless_services;
 mod policies;
 mod probes;
 pub mod problems;
+mod progress;
+mod quorum;
 mod recovery;
 mod repeated_events;
 mod report;
@@ -62,6 +64,7 @@ pub use diagnosis::Diagnosis;
 use evidence::Evidence;
 pub use litek8s_inspect::{Area, Finding, Severity};
 use litek8s_inspect::{Scope, Snapshot, VipDiagnosis};
+use progress::Progress;
 pub use report::{AreaSummary, Report};
 pub use storage::longhorn_lacks_root;
 
@@ -82,7 +85,9 @@ pub enum Mode {
 
 /// Diagnoses the cluster. It takes a bounded time, and an API that does not answer is a finding.
 pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
-    Box::pin(async move { examine(client, mode, None, None, &mut None).await.0.finish() })
+    Box::pin(
+        async move { examine(client, mode, None, None, &mut None, &Progress::default()).await.0.finish() },
+    )
 }
 
 /// Reads the objects and has the nodes probe. A node that has just failed looks like a closed port or a broken agent,
@@ -92,18 +97,22 @@ async fn observe(
     mode: Mode,
     agent_namespace: Option<&str>,
     earlier: Option<Vec<probes::Answer>>,
+    progress: &Progress,
 ) -> (Snapshot, Vec<probes::Answer>) {
-    let cluster = Snapshot::read(client, Scope::All, agent_namespace).await;
+    let read = || Snapshot::read(client, Scope::All, agent_namespace);
+    let cluster = progress.during("the cluster's objects", None, read()).await;
     let settled = tokio::time::Instant::now() + SETTLE_TIME;
     let answers = match earlier {
-        None if mode >= Mode::Probe => probes::ask_all(client, &cluster).await,
+        None if mode >= Mode::Probe => {
+            progress.during("the nodes' probes", Some(&cluster), probes::ask_all(client, &cluster)).await
+        }
         earlier => earlier.unwrap_or_default(),
     };
     if cluster.mesh.unreachable.is_empty() && !answers.iter().any(probes::is_unanswered) {
         return (cluster, answers);
     }
-    tokio::time::sleep_until(settled).await;
-    (Snapshot::read(client, Scope::All, agent_namespace).await, answers)
+    progress.during("a node that may have failed", Some(&cluster), tokio::time::sleep_until(settled)).await;
+    (read().await, answers)
 }
 
 /// The findings before they are grouped, and the snapshot if the API answers. What may not be listed everywhere is
@@ -114,27 +123,37 @@ async fn examine(
     agent_namespace: Option<String>,
     namespace: Option<&str>,
     probed: &mut Option<Vec<probes::Answer>>,
+    progress: &Progress,
 ) -> (Report, Option<Snapshot>) {
     let mut report = Report::default();
-    let version = match servers::version(&client).await {
+    let version = match progress.during("the API server", None, servers::version(&client)).await {
         Ok(version) => version,
         Err(finding) => {
             report.add(*finding);
             return (report, None);
         }
     };
-    let (servers, (mut cluster, answers), kinds) = tokio::join!(
-        servers::observe(&client, version),
-        observe(&client, mode, agent_namespace.as_deref(), probed.take()),
-        evidence::Kinds::read(&client, namespace)
-    );
+    let observations = async {
+        tokio::join!(
+            servers::observe(&client, version.clone()),
+            observe(&client, mode, agent_namespace.as_deref(), probed.take(), progress),
+            evidence::Kinds::read(&client, namespace)
+        )
+    };
+    let (servers, (mut cluster, answers), kinds) = tokio::select! {
+        observations = observations => observations,
+        report = quorum::lost(&client, &version, progress) => return (report, None),
+    };
     *probed = Some(answers.clone());
     let inquiry = Inquiry { namespace, answers, ..Inquiry::new(&cluster, mode) };
     if let Some(namespace) = namespace {
         cluster.relist_in(&client, namespace).await;
     }
-    let config_maps = evidence::config_maps(&client, &cluster, namespace).await;
-    let report = judge(&client, &cluster, &Evidence { servers, kinds, config_maps }, inquiry).await;
+    let judged = Box::pin(async {
+        let config_maps = evidence::config_maps(&client, &cluster, namespace).await;
+        judge(&client, &cluster, &Evidence { servers, kinds, config_maps }, inquiry).await
+    });
+    let report = progress.during("logs and details about pods", Some(&cluster), judged).await;
     (report, Some(cluster))
 }
 

@@ -9,10 +9,11 @@ use kube::ResourceExt;
 use litek8s_inspect::objects::{containers, ports, title};
 
 use crate::evidence::bindings::BoundAccount;
+use crate::inspections::Inspections;
 use crate::report::log::Log;
 use crate::{Report, Snapshot};
 
-/// A fact, and a fix that begins with its condition.
+/// A fact, and a fix if that fact is a cause.
 #[derive(Debug, PartialEq, Eq)]
 struct Reference {
     fact: String,
@@ -31,7 +32,9 @@ pub(crate) fn needs_bindings(cluster: &Snapshot, report: &Report) -> bool {
 pub(crate) fn check(cluster: &Snapshot, bindings: Option<&[BoundAccount]>, report: &mut Report) {
     for (object, log) in &report.logs {
         let finding = report.findings.iter_mut().find(|found| found.object == *object);
-        let (Some(finding), Some(Reference { fact, fix })) = (finding, find(cluster, bindings, log)) else {
+        let (Some(finding), Some(Reference { fact, fix })) =
+            (finding, find(cluster, &report.inspections, bindings, log))
+        else {
             continue;
         };
         finding.message = format!("{}; {fact}", finding.message);
@@ -42,13 +45,20 @@ pub(crate) fn check(cluster: &Snapshot, bindings: Option<&[BoundAccount]>, repor
     }
 }
 
-fn find(cluster: &Snapshot, bindings: Option<&[BoundAccount]>, log: &Log) -> Option<Reference> {
+fn find(
+    cluster: &Snapshot,
+    inspections: &Inspections,
+    bindings: Option<&[BoundAccount]>,
+    log: &Log,
+) -> Option<Reference> {
     let pod = cluster.pods.named(&log.namespace, &log.pod)?;
     let container = containers(pod).find(|container| container.name == log.container)?;
+    let facts = inspections.of(pod).ok().and_then(|facts| facts.containers.get(&log.container));
+    let hidden = facts.map(|facts| facts.hidden_paths.as_slice()).unwrap_or_default();
     bindings
         .and_then(|bindings| accounts::find(pod, bindings, &log.last_lines))
         .or_else(|| service_link(cluster, pod, container, &log.last_lines))
-        .or_else(|| files::find(pod, container, &log.last_lines))
+        .or_else(|| files::find(pod, container, hidden, &log.last_lines))
 }
 
 /// The kubelet sets `NAME_PORT` to a URL for each Service of the namespace, unless the container sets it.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
 const CERTIFICATES: &str = "/v1-litek8s/servers/:certificates";
-const READYZ: &str = "/readyz?verbose";
+pub(crate) const READYZ: &str = "/readyz?verbose";
 
 /// What the server has answered.
 pub(crate) struct Servers {
@@ -98,20 +98,11 @@ pub(crate) fn check(servers: &Servers, cluster: &Snapshot, report: &mut Report) 
     report.summarize(Area::Servers, &servers.version);
     match &servers.readyz {
         Ok(_) => {}
-        Err(failure) if failure.code == Some(500) => {
-            let failed: Vec<&str> =
-                failure.message.lines().filter_map(|line| line.strip_prefix("[-]")).collect();
-            let message = if failed.is_empty() { failure.message.clone() } else { failed.join("; ") };
-            let cure = "check the server's log; if there is no leader, start a majority of the servers";
-            report.add(finding(Severity::Error, "the API", "ServerNotReady", message).with_cure(cure));
-        }
+        Err(failure) if failure.code == Some(500) => report.add(not_ready(failure)),
         Err(failure) => report.add(failure.unchecked(Area::Servers, "the server's health")),
     }
     match cluster.members.as_ref().filter(|_| is_litek8s(&servers.version)) {
-        Some(Ok(members)) => {
-            report.summarize(Area::Servers, members.summary());
-            report.findings.extend(members.findings());
-        }
+        Some(Ok(members)) => check_members(members, report),
         Some(Err(failure)) => report.add(failure.unchecked(Area::Servers, "the other servers")),
         None => {}
     }
@@ -120,6 +111,19 @@ pub(crate) fn check(servers: &Servers, cluster: &Snapshot, report: &mut Report) 
         Some(Err(failure)) => report.add(failure.unchecked(Area::Servers, "certificates")),
         None => {}
     }
+}
+
+/// The finding for a failed `/readyz`.
+pub(crate) fn not_ready(failure: &Failure) -> Finding {
+    let failed: Vec<&str> = failure.message.lines().filter_map(|line| line.strip_prefix("[-]")).collect();
+    let message = if failed.is_empty() { failure.message.clone() } else { failed.join("; ") };
+    let cure = "check the server's log; if there is no leader, start a majority of the servers";
+    finding(Severity::Error, "the API", "ServerNotReady", message).with_cure(cure)
+}
+
+pub(crate) fn check_members(members: &litek8s_inspect::Members, report: &mut Report) {
+    report.summarize(Area::Servers, members.summary());
+    report.findings.extend(members.findings());
 }
 
 fn check_certificates(certificates: &Certificates, report: &mut Report) {

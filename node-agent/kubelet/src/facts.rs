@@ -122,6 +122,7 @@ fn of_launch(
     let mut facts = ContainerFacts::default();
     facts.program = short(program);
     facts.fault = files.start_fault();
+    facts.hidden_paths = files.hidden_paths().iter().map(short).collect();
     facts.missing_probe_programs =
         probed.filter(|name| !name.contains("$(") && files.lacks(name)).map(short).collect();
     facts

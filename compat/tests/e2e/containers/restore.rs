@@ -1,5 +1,7 @@
 //! `litek8s backup`, with the commands of docs/how-to/backups.md. The application has the claims `data` and `log`.
 
+#[path = "restore/fixes.rs"]
+mod fixes;
 #[path = "restore/long.rs"]
 mod long;
 #[path = "restore/namespace.rs"]
@@ -54,15 +56,20 @@ struct Owner {
 
 impl Owner {
     fn new(cluster: Cluster) -> Result<Self> {
+        let owner = Self::without_application(cluster)?;
+        owner.apply()?;
+        owner.write("saved")?;
+        owner.cluster.pod("db-0").shell(FILL)?;
+        Ok(owner)
+    }
+
+    fn without_application(cluster: Cluster) -> Result<Self> {
         let owner = Self { cluster, home: tempfile::tempdir()? };
         std::os::unix::fs::symlink(owner.cluster.program(), owner.home.path().join("litek8s"))?;
         std::os::unix::fs::symlink(
             owner.cluster.kubectl.command(&[]).get_program(),
             owner.home.path().join("kubectl"),
         )?;
-        owner.apply()?;
-        owner.write("saved")?;
-        owner.cluster.pod("db-0").shell(FILL)?;
         Ok(owner)
     }
 

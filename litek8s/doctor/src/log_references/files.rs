@@ -22,8 +22,9 @@ const ERRORS: [(&str, Errno); 4] = [
     ("read-only file system", Errno::ReadOnly),
 ];
 
-/// For the last line with such an error about which the pod says something.
-pub(super) fn find(pod: &Pod, container: &Container, log: &str) -> Option<Reference> {
+/// For the last line with such an error about which the pod says something. `hidden` is what the node has seen in the
+/// image below the container's volumes.
+pub(super) fn find(pod: &Pod, container: &Container, hidden: &[String], log: &str) -> Option<Reference> {
     log.rsplit(" | ").find_map(|line| {
         let lower = line.to_ascii_lowercase();
         let (_, errno) = ERRORS.iter().find(|(words, _)| lower.contains(words))?;
@@ -31,11 +32,17 @@ pub(super) fn find(pod: &Pod, container: &Container, log: &str) -> Option<Refere
         let path = line.rsplit(|c: char| c.is_whitespace() || "\"'`()[]:,;=\\".contains(c)).find(|word| {
             word.strip_prefix('/').is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
         })?;
-        describe(pod, container, path, *errno)
+        describe(pod, container, hidden, path, *errno)
     })
 }
 
-fn describe(pod: &Pod, container: &Container, path: &str, errno: Errno) -> Option<Reference> {
+fn describe(
+    pod: &Pod,
+    container: &Container,
+    hidden: &[String],
+    path: &str,
+    errno: Errno,
+) -> Option<Reference> {
     let Some((mount, volume)) = mount_of(pod, container, path) else {
         let is_read_only = container.security_context.as_ref()?.read_only_root_filesystem == Some(true);
         let fact = format!("{path} is not in a volume, and the container has readOnlyRootFilesystem");
@@ -45,16 +52,13 @@ fn describe(pod: &Pod, container: &Container, path: &str, errno: Errno) -> Optio
     let is_configuration = volume.config_map.is_some() || volume.secret.is_some();
     let (fact, fix) = match errno {
         Errno::NoEntry if Path::new(path) == Path::new(place) => return None,
-        Errno::NoEntry => (
-            format!("{source} is mounted over {place}, and hides what the image has there"),
-            // Without a volume of data at its place, the program would write to the container, whose files do not last.
-            is_configuration.then(|| {
-                format!(
-                    "if {path} is a file in the image, mount the volume elsewhere, or mount its files one by \
-                 one with subPath"
-                )
-            }),
-        ),
+        Errno::NoEntry => match hidden.iter().find(|hidden| Path::new(path).starts_with(hidden)) {
+            Some(hidden) => (
+                format!("{source} is mounted over {place}, and hides the image's {hidden}"),
+                Some("mount the volume elsewhere, or mount its files one by one with subPath".to_owned()),
+            ),
+            None => (format!("{path} is below {place}, where {source} is mounted"), None),
+        },
         Errno::Access => {
             let mode = volume.secret.as_ref().map(|source| source.default_mode);
             let mode = mode.or(volume.config_map.as_ref().map(|source| source.default_mode)).flatten();
@@ -90,23 +94,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_of_data_is_never_to_be_mounted_elsewhere() {
-        for (source, has_fix) in [
-            ("configMap", true),
-            ("secret", true),
-            ("persistentVolumeClaim", false),
-            ("hostPath", false),
-            ("nfs", false),
-        ] {
-            let pod = json!({"metadata": {}, "spec": {"volumes": [{"name": "v", source: {}}],
-                "containers": [{"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/data"}]}]}});
-            let pod: Pod = from_value(pod).unwrap();
-            let found = find(&pod, &pod.spec.as_ref().unwrap().containers[0], "/data/db: No such file");
-            assert_eq!(found.unwrap().fix.is_some(), has_fix, "{source}");
-        }
-    }
-
-    #[test]
     fn a_path_with_an_error_is_shown_with_its_innermost_mount() {
         let mounts =
             json!([{"name": "conf", "mountPath": "/etc/app"}, {"name": "key", "mountPath": "/etc/app/tls"}]);
@@ -118,7 +105,11 @@ mod tests {
         for (log, expected) in [
             (
                 r#"open() "/etc/app/main.conf" failed (2: No such file or directory) | exiting"#,
-                "the volume conf (ConfigMap web) is mounted over /etc/app, and hides what the image has there",
+                "the volume conf (ConfigMap web) is mounted over /etc/app, and hides the image's /etc/app/main.conf",
+            ),
+            (
+                "/etc/app/mian.conf: No such file or directory",
+                "/etc/app/mian.conf is below /etc/app, where the volume conf (ConfigMap web) is mounted",
             ),
             (
                 "/etc/app/run.sh: can't open /etc/app/tls/key: Permission denied",
@@ -135,7 +126,13 @@ mod tests {
             ("/etc/app/run.sh: /usr/bin/tool: No such file or directory", ""),
             ("reading /etc/app/main.conf | http://db/etc/app/x: no such file", ""),
         ] {
-            let found = find(&pod, &pod.spec.as_ref().unwrap().containers[0], log);
+            let hidden = ["/etc/app/main.conf".to_owned()];
+            let found = find(&pod, &pod.spec.as_ref().unwrap().containers[0], &hidden, log);
+            assert_eq!(
+                found.as_ref().is_some_and(|found| found.fix.is_some()),
+                expected.contains("hides"),
+                "{log}"
+            );
             assert_eq!(found.map(|found| found.fact).unwrap_or_default(), expected, "{log}");
         }
     }

@@ -1,5 +1,7 @@
 //! An image that is ready to run.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,6 +88,24 @@ impl Image {
             Node::Leaf { path, .. } => (path, ImageEntry::Special),
         };
         Ok((Path::new("/").join(path), entry))
+    }
+
+    /// The names in one of the image's directories. At most `limit` names are read from each layer.
+    ///
+    /// # Errors
+    /// When a layer cannot be read, or the path is a file.
+    pub fn list(&self, path: impl AsRef<Path>, limit: usize) -> io::Result<BTreeSet<OsString>> {
+        let rootfs = Rootfs::new(self.layers.clone());
+        let (dir, mut names) = (rootfs.resolve_dir(path.as_ref())?, BTreeSet::new());
+        for &layer in &dir.layers {
+            for entry in rootfs.host_path(layer, &dir.path).read_dir()?.take(limit) {
+                let name = entry?.file_name();
+                if rootfs.lookup(&dir, &name)?.exists() {
+                    names.insert(name);
+                }
+            }
+        }
+        Ok(names)
     }
 }
 

@@ -21,6 +21,8 @@ const HEAD_BYTES: u64 = 4096;
 const MAX_LINE: usize = 256;
 /// The most directories of `PATH` that are searched.
 const MAX_DIRECTORIES: usize = 64;
+/// The most hidden paths that are reported.
+const MAX_HIDDEN: usize = 64;
 /// The values of ELF's `e_machine` that each architecture can run.
 const MACHINES: [(&str, &[u16]); 4] =
     [("x86_64", &[62, 3]), ("aarch64", &[183, 40]), ("arm", &[40, 183]), ("riscv64", &[243])];
@@ -79,6 +81,27 @@ impl<'a> Files<'a> {
     /// Whether it is certain that no file has this name.
     pub(super) fn lacks(&self, program: &str) -> bool {
         self.search(program).is_some_and(|found| found.iter().all(|one| one.content == Content::NoFile))
+    }
+
+    /// What the image has in the directories that the agent's volumes cover, and those volumes lack.
+    pub(super) fn hidden_paths(&self) -> Vec<String> {
+        let covering = self
+            .launch
+            .mounts
+            .iter()
+            .filter(|mount| self.written_by_agent.contains_key(Path::new(&mount.destination)));
+        let hidden = covering.flat_map(|mount| {
+            let names = self.launch.image.list(&mount.destination, MAX_HIDDEN).unwrap_or_default();
+            let lacking = names.into_iter().filter(|name| !mount.source.join(name).exists());
+            lacking.map(|name| Path::new(&mount.destination).join(name))
+        });
+        let is_mounted =
+            |path: &PathBuf| self.launch.mounts.iter().any(|mount| *path == Path::new(&mount.destination));
+        hidden
+            .filter(|path| !is_mounted(path))
+            .take(MAX_HIDDEN)
+            .map(|path| path.display().to_string())
+            .collect()
     }
 
     /// What is at each of the places where the program is looked for.
@@ -195,7 +218,12 @@ fn dynamic_loader(elf: &[u8]) -> Option<&str> {
     const PT_INTERP: usize = 3;
     const HEADER_BYTES: usize = 56;
     let headers = elf.get(number::<8>(elf, 32)?..).filter(|_| elf.get(4) == Some(&CLASS_64))?;
-    let mut headers = headers.chunks_exact(HEADER_BYTES).take(number::<2>(elf, 56)?);
+    let mut headers = headers
+        .as_chunks::<HEADER_BYTES>()
+        .0
+        .iter()
+        .map(|header| header.as_slice())
+        .take(number::<2>(elf, 56)?);
     let header = headers.find(|header| number::<4>(header, 0) == Some(PT_INTERP))?;
     let name = std::ffi::CStr::from_bytes_until_nul(elf.get(number::<8>(header, 8)?..)?).ok()?;
     name.to_str().ok().filter(|name| name.len() < MAX_LINE)
@@ -271,6 +299,23 @@ mod tests {
         assert_eq!(fault("/v/run", false, Some(("/v", true))), missing(None));
         let over_file = StartFault::DirectoryOverFile { mount: "/bin/plain".into() };
         assert_eq!(fault("fine", true, Some(("/bin/plain", true))), Some(over_file));
+    }
+
+    #[test]
+    fn a_volume_hides_only_what_the_image_has_and_the_volume_lacks() {
+        let directory = tempfile::tempdir().unwrap();
+        let (image, volume) = (directory.path().join("image"), directory.path().join("volume"));
+        for path in ["etc/app/main.conf", "etc/app/conf.d/a", "etc/app/own.conf", "data/db"] {
+            write(&image, path, b"", 0o644);
+        }
+        write(&volume, "own.conf", b"", 0o644);
+        let mount =
+            |path: &str| Mount { source: volume.clone(), destination: path.into(), ..Mount::default() };
+        let mounts = ["/etc/app", "/data", "/new"].map(mount).into();
+        let launch = Launch::of(&ContainerSpec { layers: vec![image], mounts, ..ContainerSpec::default() });
+        let mut files = Files::new(&launch);
+        files.written_by_agent.extend([("/etc/app".into(), true), ("/new".into(), true)]);
+        assert_eq!(files.hidden_paths(), ["/etc/app/conf.d", "/etc/app/main.conf"]);
     }
 
     #[test]

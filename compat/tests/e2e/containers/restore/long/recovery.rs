@@ -97,6 +97,7 @@ async fn a_restored_cluster_writes_nothing_until_it_is_confirmed() -> Result<()>
     eventually("the server", || owner.run("kubectl get secret tuesday"))?;
     eventually("the agent", || owner.run("litek8s backup list"))?;
     owner.run("litek8s restore confirm --yes; litek8s backup run")?;
+    owner.await_no_finding("RestoreUnconfirmed")?;
     ensure!(owner.run(&format!("{restore} --list"))?.contains("after the restore of"));
     owner.cluster.passed()
 }
