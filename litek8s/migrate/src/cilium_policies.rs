@@ -1,4 +1,4 @@
-//! Rewrites a CiliumNetworkPolicy as a NetworkPolicy, and its `toFQDNs` as a ClusterNetworkPolicy. Pure.
+//! Rewrites a policy of Cilium as a NetworkPolicy, and its `toFQDNs` as a ClusterNetworkPolicy. Pure.
 //!
 //! Only a policy whose every field has a counterpart is rewritten, so that the result never silently allows more or less.
 
@@ -16,11 +16,17 @@ type Rewritten<T> = Result<T, String>;
 
 pub(crate) fn advice(policy: &Object) -> String {
     match rewrite(policy) {
-        Ok(objects) => with_objects(
-            "litek8s does not enforce it. Apply this instead; unlike in Cilium, a CIDR also matches pods, and `*` in \
-             domainNames also matches dots",
-            &objects,
-        ),
+        Ok(objects) => {
+            let place = match objects.first().is_some_and(|first| first["metadata"]["namespace"].is_null()) {
+                true => ", the NetworkPolicy in every namespace that the original covers",
+                false => "",
+            };
+            let advice = format!(
+                "litek8s does not enforce it. Apply this instead{place}; unlike in Cilium, a CIDR also matches pods, \
+                 and `*` in domainNames also matches dots"
+            );
+            with_objects(&advice, &objects)
+        }
         Err(field) => format!(
             "litek8s does not enforce it, and its `{field}` cannot be converted: write it as a NetworkPolicy or a \
              ClusterNetworkPolicy, whose domainNames replace toFQDNs (docs/how-to/network-policy.md)"
@@ -35,13 +41,16 @@ fn only(value: &Value, fields: &str) -> Rewritten<()> {
 }
 
 fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
-    let (name, namespace, spec) =
-        (&policy.name, policy.namespace().unwrap_or("default"), &policy.content["spec"]);
+    let (name, spec) = (&policy.name, &policy.content["spec"]);
+    let is_clusterwide = policy.kind.kind == "CiliumClusterwideNetworkPolicy";
     only(&policy.content, "apiVersion kind metadata spec status")?;
     only(spec, "description labels endpointSelector ingress egress")?;
-    let (pods, None) = selector(spec.get("endpointSelector").ok_or("endpointSelector")?)? else {
-        return Err("endpointSelector".to_owned());
+    let (pods, namespaces) = match selector(spec.get("endpointSelector").ok_or("endpointSelector")?)? {
+        (pods, namespaces) if is_clusterwide => (pods, namespaces.unwrap_or_else(|| json!({}))),
+        (pods, None) => (pods, json!({"matchLabels": {NAME_LABEL: policy.namespace().unwrap_or("default")}})),
+        (_, Some(_)) => return Err("endpointSelector".to_owned()),
     };
+    let namespace = text(&namespaces["matchLabels"][NAME_LABEL]);
     let (mut own, mut types, mut by_name) = (json!({"podSelector": pods}), Vec::new(), Vec::new());
     for (field, policy_type, side) in [("ingress", "Ingress", "from"), ("egress", "Egress", "to")] {
         let mut rules = Vec::new();
@@ -51,7 +60,7 @@ fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
         {
             match rule.get("toFQDNs") {
                 Some(_) => by_name.push(rule_with_names(rule)?),
-                None => rules.push(plain_rule(rule, side)?),
+                None => rules.push(plain_rule(rule, side, is_clusterwide)?),
             }
         }
         if items(&spec[field]).next().is_some() {
@@ -63,15 +72,16 @@ fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
         return Err("spec".to_owned());
     }
     own["policyTypes"] = types.into();
-    let metadata = json!({"name": name, "namespace": namespace});
+    let metadata =
+        namespace.map_or(json!({"name": name}), |namespace| json!({"name": name, "namespace": namespace}));
     let mut objects = vec![
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": own}),
     ];
     if !by_name.is_empty() {
-        let subject = json!({"pods": {"namespaceSelector": {"matchLabels": {NAME_LABEL: namespace}}, "podSelector": pods}});
+        let subject = json!({"pods": {"namespaceSelector": namespaces, "podSelector": pods}});
         objects.push(
             json!({"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy",
-            "metadata": {"name": format!("{namespace}-{name}")},
+            "metadata": {"name": namespace.map_or(name.clone(), |namespace| format!("{namespace}-{name}"))},
             "spec": {"tier": "Admin", "priority": 100, "subject": subject, "egress": by_name}}),
         );
     }
@@ -94,7 +104,7 @@ fn selector(cilium: &Value) -> Rewritten<(Value, Option<Value>)> {
     Ok((json!({"matchLabels": pods}), (!namespaces.is_empty()).then(|| json!({"matchLabels": namespaces}))))
 }
 
-fn plain_rule(rule: &Value, side: &str) -> Rewritten<Value> {
+fn plain_rule(rule: &Value, side: &str, is_clusterwide: bool) -> Rewritten<Value> {
     let mut peers = Vec::new();
     for (field, list) in rule.as_object().into_iter().flatten().filter(|(field, _)| *field != "toPorts") {
         match field.strip_prefix(side).filter(|_| items(list).next().is_some()) {
@@ -103,6 +113,9 @@ fn plain_rule(rule: &Value, side: &str) -> Rewritten<Value> {
                     peers.push(match selector(endpoint)? {
                         (pods, Some(namespaces)) => {
                             json!({"podSelector": pods, "namespaceSelector": namespaces})
+                        }
+                        (pods, None) if is_clusterwide => {
+                            json!({"podSelector": pods, "namespaceSelector": {}})
                         }
                         (pods, None) => json!({"podSelector": pods}),
                     });
@@ -192,6 +205,24 @@ mod tests {
         let spec = json!({"endpointSelector": {"matchLabels": {"k8s:app": "web"}}, direction: [rule]});
         let policy = json!({"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "a"}, "spec": spec});
         rewrite(&litek8s_manifests::object(policy).unwrap())
+    }
+
+    #[test]
+    fn a_clusterwide_policy_has_peers_in_all_namespaces() {
+        for (labels, metadata) in [
+            (json!({}), json!({"name": "a"})),
+            (json!({NAMESPACE_LABEL: "shop"}), json!({"name": "a", "namespace": "shop"})),
+        ] {
+            let spec =
+                json!({"endpointSelector": {"matchLabels": labels}, "ingress": [{"fromEndpoints": [{}]}]});
+            let policy = json!({"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy",
+                "metadata": {"name": "a"}, "spec": spec});
+            let policy = litek8s_manifests::object(policy).unwrap();
+            let rewritten = &rewrite(&policy).unwrap()[0];
+            assert_eq!(rewritten["metadata"], metadata);
+            assert_eq!(rewritten["spec"]["ingress"][0]["from"][0]["namespaceSelector"], json!({}));
+            assert_eq!(advice(&policy).contains("in every namespace"), metadata["namespace"].is_null());
+        }
     }
 
     #[test]

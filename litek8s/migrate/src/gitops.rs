@@ -16,6 +16,7 @@ mod deployer;
 mod flux;
 mod glob;
 mod helm;
+mod helmfile;
 mod kustomization;
 mod kustomize;
 mod order;
@@ -79,6 +80,9 @@ pub(crate) fn render(
 
 impl Renderer<'_> {
     fn single(&mut self, file: &Path, origin: &Origin) -> anyhow::Result<()> {
+        if helmfile::has_name(file) {
+            return self.helmfile(&file.canonicalize()?, origin);
+        }
         let text = repository::read(file)?;
         if self.report_encrypted(&text, &file.display().to_string(), origin)
             && !repository::is_manifest(&text)
@@ -118,6 +122,7 @@ impl Renderer<'_> {
                 Role::Kustomization => {
                     self.kustomize(parent, &serde_json::json!({}), &Variables::default(), &origin)
                 }
+                Role::Helmfile => self.helmfile(file, &origin),
                 Role::Chart => self.install(&Release::of_folder(parent), &subject, &origin),
                 Role::Manifest => {
                     self.emit_file(file, &origin);

@@ -64,7 +64,7 @@ pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
         ("k8s.cni.cncf.io", _) => return multus::of_definition(object),
         // Tetragon's, which is no network plugin.
         ("cilium.io", "TracingPolicy" | "TracingPolicyNamespaced" | "PodInfo") => return None,
-        ("cilium.io", "CiliumNetworkPolicy") => {
+        ("cilium.io", "CiliumNetworkPolicy" | "CiliumClusterwideNetworkPolicy") => {
             return Some((Verdict::Edit, cilium_policies::advice(object)));
         }
         (group, kind) if GROUPS.contains(&group) => {

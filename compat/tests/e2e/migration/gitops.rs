@@ -123,6 +123,7 @@ fn argo_cd_is_followed_through_generators_and_sources() -> Result<()> {
     let works = Lab::new(include_str!("argo.txt"))?.finds(&[
         ("edit", "Pod storage", "csi.kubeletRootDir"),
         ("edit", "Pod storage", "k3s/by-file"),
+        ("edit", "Pod own/in-cluster", "k3s/in-cluster"),
         ("edit", "Pod apps/umbrella", "k3s/by-parent"),
         ("edit", "Pod apps/my-app", "k3s/inline"),
     ])?;
@@ -131,6 +132,18 @@ fn argo_cd_is_followed_through_generators_and_sources() -> Result<()> {
         "{works}"
     );
     Ok(())
+}
+
+#[test]
+fn a_helmfile_is_followed_unless_it_is_a_template() -> Result<()> {
+    let expected = [
+        ("edit", "Pod apps/by-file", "k3s/by-file"),
+        ("edit", "Pod apps/by-set", "k3s/by-set"),
+        ("unchecked", "Pod apps/patched", "values were not read"),
+        ("unchecked", "the release patched", "rendered without secrets"),
+        ("unchecked", "helmfile.yaml.gotmpl", "helmfile template | litek8s migrate check -f -"),
+    ];
+    Lab::new(include_str!("helmfile.txt"))?.finds(&expected).map(drop)
 }
 
 #[test]

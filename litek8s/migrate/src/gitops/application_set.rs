@@ -1,4 +1,5 @@
-//! Makes the Applications of an ApplicationSet whose generators need only the repository: `list`, `git` and `matrix`.
+//! Makes the Applications of an ApplicationSet whose generators need only the repository: `list`, `git`, `clusters`
+//! and `matrix`.
 
 use std::path::Path;
 
@@ -10,9 +11,10 @@ use super::glob;
 use super::programs::write;
 use super::renderer::{Origin, Renderer};
 use super::repository::{self, walk};
-use crate::json::{items, merge, scalar, strings_mut, text};
+use crate::json::{any_string, items, merge, scalar, strings_mut, text};
 
 const MAX_APPLICATIONS: usize = 5_000;
+const OWN_SERVER: &str = "https://kubernetes.default.svc";
 /// Helm has Go's templates and Sprig, as Argo CD has. This renders all texts for each set of parameters.
 const GO_TEMPLATES: &str = "rows:\n{{- range $set := .Values.sets }}\n- [{{ range $.Values.texts }}{{ tpl . $set | toJson }},{{ end }}]\n{{- end }}\n";
 
@@ -26,6 +28,13 @@ impl Renderer<'_> {
         ensure!(!sets.is_empty(), "its generators find nothing in this repository");
         let mut template = json!([spec["template"], spec["templatePatch"]]);
         let texts: Vec<String> = strings_mut(&mut template).into_iter().map(std::mem::take).collect();
+        let reads_cluster =
+            |text: &str| text.contains("metadata.labels") || text.contains("metadata.annotations");
+        ensure!(
+            sets.iter().all(|set| set["server"] != OWN_SERVER || !set["metadata"].is_null())
+                || !texts.iter().any(|text| reads_cluster(text)) && !any_string(&json!(sets), &reads_cluster),
+            "it uses the labels or annotations of a cluster's Secret: check the running cluster"
+        );
         let rows: Vec<Vec<String>> = if spec["goTemplate"] == true {
             self.go_templates(&texts, &sets)?
         } else {
@@ -59,6 +68,7 @@ impl Renderer<'_> {
         );
         match (kind.as_str(), items(&options["generators"]).as_slice()) {
             ("list", _) => Ok(items(&options["elements"]).cloned().collect()),
+            ("clusters", _) => Ok(vec![own_cluster(options)]),
             ("git", _) => self.generate_from_git(options, origin),
             ("matrix", [first, second]) => {
                 let (first, second) = (self.generate(first, origin)?, self.generate(second, origin)?);
@@ -134,6 +144,18 @@ impl Renderer<'_> {
             self.programs.run("helm", &["template".to_owned(), chart.path().display().to_string()])?;
         Ok(serde_json::from_value(repository::map(&output)?["rows"].take())?)
     }
+}
+
+/// The parameters of the cluster that Argo CD runs in. It is taken to match the generator's selector.
+fn own_cluster(options: &Value) -> Value {
+    let mut set =
+        json!({"name": "in-cluster", "nameNormalized": "in-cluster", "server": OWN_SERVER, "project": ""});
+    let mut values = options.get("values").cloned().unwrap_or_else(|| json!({}));
+    for text in strings_mut(&mut values) {
+        *text = fill(&text.replace("{{ .", "{{ ").replace("{{.", "{{"), &set);
+    }
+    set["values"] = values;
+    set
 }
 
 fn normalized(name: &str) -> String {

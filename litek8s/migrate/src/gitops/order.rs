@@ -8,14 +8,15 @@ use litek8s_manifests::Object;
 use serde_json::Value;
 
 use super::deployer::{Deployer, application_sources};
-use super::kustomization;
 use super::repository::{self, Repository};
 use super::sources::{ANY_TREE, Sources};
+use super::{helmfile, kustomization};
 use crate::json::text;
 
 /// What a file is, if nothing else uses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
+    Helmfile,
     Kustomization,
     Chart,
     Manifest,
@@ -48,6 +49,11 @@ impl Graph {
         let kustomizations: BTreeMap<PathBuf, PathBuf> =
             folders.into_iter().filter_map(|it| Some((it.to_owned(), kustomization::file_in(it)?))).collect();
         files.extend(kustomizations.values().cloned());
+        // One that is a template has no extension of YAML.
+        let all = repository::walk(&folder.canonicalize()?, &|_| true)?;
+        files.extend(
+            all.into_iter().filter(|file| helmfile::has_name(file) && !file.is_symlink() && file.is_file()),
+        );
         let (mut nodes, mut generating) = (BTreeMap::new(), BTreeSet::new());
         for file in &files {
             let (parent, text) = (file.parent().unwrap_or(file), repository::read(file).unwrap_or_default());
@@ -64,7 +70,11 @@ impl Graph {
                 node.role = if content["kind"] == "Component" { Role::Unlisted } else { Role::Kustomization };
                 node.references = referenced_files(content, parent, repository);
             } else {
-                for object in Object::contents(&text).unwrap_or_default() {
+                let objects = Object::contents(&text).unwrap_or_default();
+                if helmfile::has_name(file) || objects.iter().any(helmfile::has_releases) {
+                    (node.role, node.levels) = (Role::Helmfile, 1);
+                }
+                for object in objects {
                     sources.insert(ANY_TREE, &object);
                     node.add_deployer(&object, repository);
                 }
