@@ -6,6 +6,7 @@ mod conversion;
 mod custom;
 mod definition;
 mod embedded;
+mod formats;
 mod names;
 mod served;
 mod validate;

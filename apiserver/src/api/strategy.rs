@@ -219,6 +219,14 @@ pub trait Strategy: Send + Sync {
     /// Changes an object between the store and the response, for example to add the defaults of a custom resource.
     fn on_read(&self, _object: &mut Value) {}
 
+    /// In place of [`Strategy::on_read`], for an object that is stored in another version and has no conversion webhook.
+    fn on_read_from_other_version(&self, object: &mut Value) {
+        self.on_read(object);
+    }
+
+    /// Changes an object that was converted to the storage version, before it is stored.
+    fn on_store_in_other_version(&self, _object: &mut Value) {}
+
     /// Whether [`Strategy::convert`] calls a webhook, so that objects are better converted in batches.
     fn converts(&self) -> bool {
         false

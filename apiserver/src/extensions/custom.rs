@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use litek8s_cel::{Rules, has_rules};
 use litek8s_machinery::field::{FieldError, Path};
 use litek8s_machinery::object::metadata;
-use litek8s_machinery::schema::SchemaRef;
+use litek8s_machinery::schema::{Schema, SchemaRef};
 use litek8s_machinery::{decode, defaults};
 use serde_json::Value;
 
@@ -23,6 +23,8 @@ pub(super) struct CustomObjects {
     definition: String,
     definition_hash: u64,
     schema: SchemaRef,
+    /// The schema of the storage version, if that is another one.
+    storage_schema: Option<SchemaRef>,
     /// Whether the schema has embedded objects. Few have.
     has_embedded: bool,
     /// Compiled by the first write.
@@ -40,6 +42,7 @@ impl CustomObjects {
         definition: &Value,
         definition_hash: u64,
         schema: SchemaRef,
+        storage_schema: Option<SchemaRef>,
         has_changed: bool,
         converter: Option<Arc<Converter>>,
     ) -> Self {
@@ -49,6 +52,7 @@ impl CustomObjects {
             definition,
             definition_hash,
             schema,
+            storage_schema,
             has_embedded,
             rules: OnceLock::new(),
             has_changed,
@@ -112,12 +116,20 @@ impl Strategy for CustomObjects {
     }
 
     fn on_read(&self, object: &mut Value) {
-        let schema = self.schema.get();
-        decode::prune(schema, object);
-        defaults::drop_nulls(schema, object);
-        let filled = defaults::apply_within(schema, object, MAX_BODY);
-        if let Err(error) = filled {
-            tracing::warn!(%error, name = metadata::text(object, "name"), "a stored object is shown without all its defaults");
+        decode::prune(self.schema.get(), object);
+        fill_defaults(self.schema.get(), object);
+    }
+
+    /// As upstream, an object gets the defaults of the version that it is stored in.
+    fn on_read_from_other_version(&self, object: &mut Value) {
+        let Some(stored) = &self.storage_schema else { return self.on_read(object) };
+        fill_defaults(stored.get(), object);
+        decode::prune(self.schema.get(), object);
+    }
+
+    fn on_store_in_other_version(&self, object: &mut Value) {
+        if let Some(stored) = &self.storage_schema {
+            decode::prune(stored.get(), object);
         }
     }
 
@@ -136,5 +148,12 @@ impl Strategy for CustomObjects {
     /// A changed schema may have made an owned field atomic.
     fn needs_managed_fields(&self) -> bool {
         self.has_changed
+    }
+}
+
+fn fill_defaults(schema: &Schema, object: &mut Value) {
+    defaults::drop_nulls(schema, object);
+    if let Err(error) = defaults::apply_within(schema, object, MAX_BODY) {
+        tracing::warn!(%error, name = metadata::text(object, "name"), "a stored object is shown without all its defaults");
     }
 }

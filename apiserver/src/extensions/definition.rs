@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::condition::observe;
 use super::names::settle_among;
 use super::served::Serving;
-use super::{CLEANUP_FINALIZER, validate};
+use super::{CLEANUP_FINALIZER, formats, validate};
 use crate::api::Api;
 use crate::api::strategy::{Change, Strategy, WriteContext};
 use crate::response::Failure;
@@ -22,6 +22,7 @@ pub(crate) struct Definitions {
 
 impl Strategy for Definitions {
     fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
+        warn_about_formats(cx, object, &Value::Null);
         set_defaults(object);
         object["status"] = json!({"conditions": [], "acceptedNames": {}, "storedVersions": []});
         note_stored_version(object);
@@ -31,6 +32,7 @@ impl Strategy for Definitions {
     }
 
     fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, old: &Value) -> Result<(), Failure> {
+        warn_about_formats(cx, object, old);
         set_defaults(object);
         note_stored_version(object);
         settle_among(cx.view, object, cx.now);
@@ -73,6 +75,12 @@ impl Strategy for Definitions {
     fn after_write(&self, api: &Api, change: Change<'_>) {
         let (Change::Stored(object) | Change::Deleted(object)) = change;
         self.serving.refresh(api, metadata::text(object, "name"));
+    }
+}
+
+fn warn_about_formats(cx: &WriteContext<'_>, definition: &Value, old: &Value) {
+    for format in formats::unrecognized(definition).difference(&formats::unrecognized(old)) {
+        cx.warnings.add(format!("unrecognized format {format:?}"));
     }
 }
 

@@ -195,6 +195,31 @@ fn every_served_version_is_a_resource_stored_in_one() {
 }
 
 #[test]
+fn a_field_that_the_storage_version_lacks_is_neither_stored_nor_defaulted() {
+    let (mut two, mut older) = (definition(), version("v1beta1", false));
+    older["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["legacy"] =
+        json!({"type": "string", "default": "on"});
+    two["spec"]["versions"] = json!([older, version("v1", true)]);
+    let older = versions::of_definition(two, None).unwrap().remove(0).strategy;
+    let mut object = json!({"metadata": {"name": "a"}, "spec": {"legacy": "on", "color": "red"}});
+    older.on_store_in_other_version(&mut object);
+    assert_eq!(object["spec"], json!({"color": "red"}));
+    older.on_read_from_other_version(&mut object);
+    assert_eq!(object["spec"], json!({"color": "red", "replicas": 1}));
+}
+
+#[test]
+fn a_format_is_unrecognized_unless_its_type_has_it() {
+    let mut definition = definition();
+    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = json!({
+        "size": {"type": "string", "format": "int64"}, "count": {"type": "integer", "format": "int32"},
+        "since": {"type": "string", "format": "date-time"}, "format": {"type": "string"},
+        "ports": {"type": "array", "items": {"type": "integer", "format": "uint16"}},
+    });
+    assert_eq!(super::formats::unrecognized(&definition), ["int64", "uint16"].into());
+}
+
+#[test]
 fn the_definitions_of_this_project_are_accepted_and_served() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crds/manifests");
     let mut kinds = Vec::new();

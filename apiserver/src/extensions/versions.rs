@@ -37,6 +37,8 @@ pub(super) fn of_definition(
     let has_changed = metadata::field(&definition, "generation").and_then(Value::as_i64).unwrap_or(1) > 1
         || versions.len() > 1;
     let resources = custom::resources(&definition).map_err(|errors| aggregate(&errors))?;
+    let stored = resources.iter().find(|resource| resource.version == storage);
+    let storage_schema = stored.map(|resource| resource.schema.clone());
     let served =
         resources.into_iter().filter(|resource| !needs || converter.is_some() || resource.version == storage);
     Ok(served
@@ -48,6 +50,7 @@ pub(super) fn of_definition(
                     &definition,
                     hash,
                     schema,
+                    storage_schema.clone().filter(|_| resource.version != storage),
                     has_changed,
                     converter.clone(),
                 )),

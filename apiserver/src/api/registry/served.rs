@@ -193,8 +193,10 @@ impl Served {
         }
         value["apiVersion"] = Value::from(&*self.api_version);
         litek8s_machinery::decode::mend(&self.resource, value);
-        if self.strategy.rewrites_reads() {
-            self.strategy.on_read(value);
+        match (self.strategy.rewrites_reads(), is_other) {
+            (true, true) => self.strategy.on_read_from_other_version(value),
+            (true, false) => self.strategy.on_read(value),
+            (false, _) => {}
         }
     }
 
@@ -240,6 +242,7 @@ impl Served {
         }
         if self.api_version != self.storage_version {
             self.convert(value, &self.storage_version)?;
+            self.strategy.on_store_in_other_version(value);
         }
         if value["apiVersion"] != *self.storage_version {
             value["apiVersion"] = Value::from(&*self.storage_version);
