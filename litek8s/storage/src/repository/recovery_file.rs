@@ -10,11 +10,12 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, ensure};
 use litek8s_backup::Repository;
 use litek8s_crds::backup::{PASSWORD_KEY, SNAPSHOT_PASSPHRASE_KEY};
-use litek8s_daemon::{text, yaml};
+use litek8s_daemon::{errln, text, yaml};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 const VERSION: u32 = 1;
+const KEYS: [&str; 6] = ["version", "cluster", "repository", "node", "secret", "earlierPassphrases"];
 /// The file's name unless `--recovery-file` gives another.
 pub(crate) const DEFAULT_PATH: &str = "litek8s-recovery.yaml";
 const HEADER: &str = "\
@@ -53,8 +54,18 @@ struct Head {
 impl RecoveryFile {
     /// Reads and validates the file.
     pub fn read(path: &Path) -> Result<Self> {
-        let read = text::read(path).map_err(anyhow::Error::from).and_then(|text| Self::parse(&text));
-        read.with_context(|| format!("failed to read the recovery file {}", path.display()))
+        let read = text::read(path)
+            .map_err(anyhow::Error::from)
+            .and_then(|text| Ok((Self::parse(&text)?, unknown_keys(&text))));
+        let (file, unknown) =
+            read.with_context(|| format!("failed to read the recovery file {}", path.display()))?;
+        for line in unknown {
+            errln!(
+                "warning: the key in line {line} of {} is unknown, and is ignored; check its spelling",
+                path.display()
+            );
+        }
+        Ok(file)
     }
 
     /// The UID of the cluster's namespace `kube-system`.
@@ -105,6 +116,13 @@ impl RecoveryFile {
 /// The value that the server encrypts its snapshots with, given this Secret.
 pub(crate) fn passphrase_in(secret: &Values) -> Option<&String> {
     secret.get(SNAPSHOT_PASSPHRASE_KEY).or_else(|| secret.get(PASSWORD_KEY))
+}
+
+/// The line numbers of the unknown keys. Their names are not shown, because a damaged file may have a secret there.
+fn unknown_keys(text: &str) -> Vec<usize> {
+    let keys = document::<BTreeMap<String, serde::de::IgnoredAny>>(text).unwrap_or_default().into_keys();
+    let line_of = |key: String| text.lines().position(|line| !line.starts_with('#') && line.contains(&key));
+    keys.filter(|key| !KEYS.contains(&key.as_str())).map(|key| line_of(key).unwrap_or_default() + 1).collect()
 }
 
 fn document<T: DeserializeOwned>(text: &str) -> Result<T> {

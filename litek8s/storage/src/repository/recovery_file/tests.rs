@@ -45,3 +45,11 @@ fn a_wrong_file_is_refused_without_showing_its_content() {
         assert!(message.contains(expected) && !message.contains("placeholder"), "{text:?}: {message}");
     }
 }
+
+#[test]
+fn a_misspelt_key_is_found_and_the_file_still_opens() {
+    assert!(unknown_keys(RELEASED).is_empty());
+    let misspelt = format!("{RELEASED}earlierPasphrases: [a]\n");
+    assert_eq!(unknown_keys(&misspelt), [misspelt.lines().count()]);
+    assert!(read(misspelt.as_bytes()).is_ok());
+}

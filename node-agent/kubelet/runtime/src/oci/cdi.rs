@@ -3,11 +3,12 @@
 
 mod edits;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 pub(super) use edits::{Edits, Node};
 
@@ -28,6 +29,16 @@ struct Spec {
     /// For a container that has any of the devices.
     #[serde(default)]
     container_edits: Edits,
+    #[serde(flatten)]
+    other_keys: BTreeMap<String, IgnoredAny>,
+}
+
+impl Spec {
+    fn unknown_keys(&self) -> Vec<&str> {
+        let keys =
+            self.other_keys.keys().chain(self.devices.iter().flat_map(|device| device.other_keys.keys()));
+        keys.map(String::as_str).filter(|key| !["cdiVersion", "annotations"].contains(key)).collect()
+    }
 }
 
 #[derive(Deserialize)]
@@ -35,6 +46,8 @@ struct Spec {
 struct Device {
     name: String,
     container_edits: Edits,
+    #[serde(flatten)]
+    other_keys: BTreeMap<String, IgnoredAny>,
 }
 
 /// The files of all directories, in the order of those.
@@ -57,6 +70,9 @@ pub(super) fn resolve(devices: &[String], directories: &[impl AsRef<Path>]) -> R
             .find(name)
             .map_err(|why| RuntimeError::Invalid(format!("unresolvable CDI device {name:?}: {why}")))?;
         if seen_files.insert(path) {
+            if let keys @ [_, ..] = spec.unknown_keys().as_slice() {
+                tracing::warn!(file = %path.display(), ?keys, "ignoring unknown keys in a CDI file");
+            }
             edits.push(spec.container_edits.clone());
         }
         edits.push(device.container_edits.clone());
@@ -118,6 +134,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_misspelt_key_is_found() {
+        let device = json!({"name": "0", "containerEdits": {}, "annotations": {}});
+        let spec =
+            json!({"cdiVersion": "0.6.0", "kind": "a.io/gpu", "devices": [device], "containerEdit": {}});
+        assert_eq!(serde_json::from_value::<Spec>(spec).unwrap().unknown_keys(), ["containerEdit"]);
+    }
 
     const STATIC: &str = "---
 cdiVersion: 0.6.0
