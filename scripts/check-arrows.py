@@ -113,6 +113,8 @@ for crate in (
 ARROWS["litek8s"] |= {"cluster", "users"}
 # The command `notify`, and the loop that the binary hands to the server.
 ARROWS["litek8s"].add("notify")
+# The annotation that `vip drain` sets.
+ARROWS["litek8s"].add("crds")
 ARROWS["litek8s"].add("cluster-file")
 ARROWS["cluster-file"] = {"cli", "client", "daemon", "kubeconfig", "storage"}
 # The crates that start backup jobs on nodes.

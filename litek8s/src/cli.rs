@@ -84,6 +84,7 @@ pub(crate) enum Command {
     #[command(subcommand, mut_subcommand("status", with_output))]
     SecretsEncrypt(litek8s_cluster::encryption::command::SecretsEncrypt),
     /// Manage join tokens: create temporary tokens, and rotate the permanent ones
+    #[expect(clippy::duplicated_attributes, reason = "the same function changes two subcommands")]
     #[command(subcommand, mut_subcommand("create", with_output), mut_subcommand("list", with_output))]
     Token(litek8s_cluster::join_tokens::TokenCommand),
     /// Check, rotate and revoke certificates, and replace the CA
@@ -196,8 +197,15 @@ pub(crate) enum Vip {
     /// Show which node holds each virtual IP of a Service, and why
     #[command(visible_alias = "list")]
     Explain(litek8s_controllers::inspect::Explain),
-    /// Show which virtual IPs would move if a node were drained, and to which nodes
-    Drain(litek8s_controllers::inspect::Drain),
+    /// Move all virtual IPs off a node, and keep them off it. Its pods keep running
+    #[group(skip)]
+    Drain {
+        #[command(flatten)]
+        options: litek8s_controllers::inspect::Drain,
+        /// Let the node hold virtual IPs again
+        #[arg(long, conflicts_with = "dry_run")]
+        undo: bool,
+    },
     /// Show problems and risks of virtual IPs and gateways on all nodes
     Doctor(litek8s_controllers::inspect::Doctor),
     /// Show the kernel changes that this machine's agent would make now

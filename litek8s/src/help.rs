@@ -37,6 +37,7 @@ ui --context home
 query node_memory_working_set_bytes --range 1h
 vip explain svc/web -n shop
 vip drain node/pi-1 --dry-run
+vip drain node/pi-1 --undo
 policy explain deploy/web svc/db 5432 -n shop
 server list
 server snapshot verify backup --passphrase-file passphrase

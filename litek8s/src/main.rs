@@ -20,6 +20,7 @@ mod memory;
 mod monitoring;
 mod parse;
 mod reference;
+mod vip_drain;
 
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -117,7 +118,9 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             #[cfg(not(target_os = "linux"))]
             Command::Dev(options) => litek8s_dev::run(options, shutdown).await,
             Command::Vip(Vip::Explain(options)) => interruptible(inspect::explain(options)).await,
-            Command::Vip(Vip::Drain(options)) => interruptible(inspect::drain(options)).await,
+            Command::Vip(Vip::Drain { options, undo }) => {
+                interruptible(Box::pin(vip_drain::run(options, undo))).await
+            }
             Command::Vip(Vip::Doctor(options)) => interruptible(inspect::doctor(options)).await,
             #[cfg(target_os = "linux")]
             Command::Vip(Vip::Diff(options)) => {

@@ -161,7 +161,10 @@ async fn a_successor_takes_over(cluster: &Cluster, outside: &Netns, pod: &Netns)
     connections.iter().try_for_each(Connection::verify)?;
     cluster.lab.start(&NODE_1).await?;
     cluster.await_agent(&NODE_1)?;
-    cluster.kubectl.ok(&["annotate", "node/node-2", "netwrangler.dev/drain=true"])?;
+    let mut drain = std::process::Command::new(cluster.program());
+    let drained =
+        drain.args(["vip", "drain", "node/node-2"]).env("KUBECONFIG", cluster.lab.kubeconfig()).output()?;
+    ensure!(drained.status.success(), "{drained:?}");
     await_words(cluster, "vipaddresses -ojsonpath={..spec.node}", "node-1 node-1")?;
     await_served(outside, pod).map(drop)
 }

@@ -82,7 +82,7 @@ pub struct Drain {
     /// The node
     #[arg(value_parser = litek8s_cli::name_of("Node"))]
     pub node: String,
-    /// Show what would move. To drain the node: `kubectl annotate node NODE netwrangler.dev/drain=true`
+    /// Show what would move, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// How to ask

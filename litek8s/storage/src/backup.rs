@@ -44,7 +44,7 @@ enum Action {
     },
     /// Restore PersistentVolumeClaims (PVCs) from a backup; `litek8s restore claim` replaces this
     Restore(restore::Restore),
-    /// Restore the cluster from a backup repository, with this machine as its server
+    /// Restore the cluster from a backup repository; `litek8s restore cluster` replaces this
     #[cfg(target_os = "linux")]
     RestoreServer(server::RestoreServer),
 }

@@ -38,7 +38,8 @@ enum Action {
     /// Show each volume's node and disk usage, including orphaned volumes and those in the trash
     #[command(visible_alias = "ls")]
     List(Output),
-    /// Bind a deleted, orphaned or released volume to a PersistentVolumeClaim (PVC) again
+    /// Bind a deleted, orphaned or released volume to a PersistentVolumeClaim (PVC) again; `litek8s
+    /// restore claim` replaces this
     Restore(bind::Restore),
     /// Use an existing directory on a node as a PVC's volume. The directory is not moved, and is
     /// never deleted

@@ -49,6 +49,9 @@ impl Shares {
     /// A node's share, for people: `share 2.67 of 4 (2 of 3 endpoints)`.
     pub(crate) fn describe(&self, node: &str) -> String {
         let here = self.endpoints(node);
+        if self.addresses == 0 {
+            return format!("{here} of {} endpoints", self.total);
+        }
         let hundredths = u128::from(self.addresses) * u128::from(here) * 100;
         let rounded = (hundredths + u128::from(self.total) / 2) / u128::from(self.total.max(1));
         let (whole, rest) = (rounded / 100, rounded % 100);

@@ -133,7 +133,9 @@ impl<'a> Allocator<'a> {
         ranked.sort_unstable();
         let (need, rank, total, node) = *ranked.first().ok_or(Refusal::NodeFull)?;
         let why = match ranked.get(1) {
-            _ if placement.shares.endpoints(node) == 0 => "no node with a ready endpoint could take the VIP",
+            _ if placement.shares.endpoints(node) == 0 => {
+                "it has no ready endpoint, but no node that has one could take the VIP"
+            }
             None => "the only node with a ready endpoint that could take the VIP",
             Some((other, ..)) if other.0 != need.0 => BELOW_SHARE,
             Some((other, ..)) if *other != need => {
