@@ -51,7 +51,8 @@ wireguard_go_suite=trixie # the first Debian whose wireguard-go has TUN offloads
 nextest_version=0.9.148
 deny_version=0.20.2
 ruff_version=0.17.8
-rust_minimum=1.95
+rust_minimum=1.100
+node_minimum=26
 
 have() { command -v "$1" >/dev/null 2>&1; }
 is_static() { [ -x "$1" ] && ! ldd "$1" >/dev/null 2>&1; }
@@ -79,10 +80,8 @@ debian_packages() {
 		readelf binutils
 		python3 python3
 	END
-    # For the type check of the page, the JavaScript client of the tests, and signatures.
+    # For signatures.
     if [[ $1 != build && $1 != up ]]; then
-        have node || missing+=(nodejs)
-        have npm || missing+=(npm)
         have ssh-keygen || missing+=(openssh-client)
         # install.sh is tested with BusyBox's tools, and with the shasum of macOS.
         have busybox || missing+=(busybox-static)
@@ -618,6 +617,8 @@ container_engines() {
 npm_packages() {
     local what=$1 from=$2 name=$3
     cmp -s "$from/package-lock.json" ".tools/$name/package-lock.json" && return 0
+    have npm && [ "$(node -p 'parseInt(process.versions.node)')" -ge "$node_minimum" ] ||
+        die "Node.js $node_minimum or newer is needed for $what (https://nodejs.org)"
     say "downloading $what"
     mkdir "$scratch/$name"
     cp "$from/package.json" "$from/package-lock.json" "$scratch/$name"

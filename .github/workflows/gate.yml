@@ -17,7 +17,7 @@ jobs:
   gate:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       # The files of pods cannot lie on overlayfs.
       volumes: [/tmp, /var/tmp, /var/lib/litek8s-dev]
@@ -25,6 +25,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - run: rustup component add clippy rustfmt

@@ -22,7 +22,7 @@ jobs:
     defaults:
       run: {shell: bash}
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
       TARGET: ${{ matrix.target }}
     steps:
       # Bash cannot run scripts with the line endings of Windows.

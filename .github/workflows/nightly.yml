@@ -13,10 +13,12 @@ env:
 jobs:
   advisories:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
       - run: make advisories
 
   list:
@@ -37,7 +39,7 @@ jobs:
         part: ${{ fromJSON(needs.list.outputs.parts) }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       # The files of pods cannot lie on overlayfs.
       volumes: [/tmp, /var/tmp, /var/lib/litek8s-dev]
@@ -45,6 +47,8 @@ jobs:
       # Upgrades build the earlier releases from the history.
       - uses: actions/checkout@v5
         with: {persist-credentials: false, fetch-depth: 0}
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - run: make test-long

@@ -38,7 +38,8 @@ impl Upstream {
             format!("no {}: `scripts/tools.sh upstream` brings kube-apiserver and etcd", programs.display())
         })?;
         let directory = tempfile::tempdir()?;
-        let (key, token) = (rcgen::KeyPair::generate()?, uuid::Uuid::new_v4().to_string());
+        let (key, token) =
+            (rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, uuid::Uuid::new_v4().to_string());
         fs::write(directory.path().join("issuer.key"), key.serialize_pem())?;
         fs::write(directory.path().join("issuer.pub"), key.public_key_pem())?;
         fs::write(directory.path().join("users.csv"), format!("{token},admin,1,system:masters\n"))?;

@@ -83,7 +83,7 @@ fn threads(command: &cli::Command) -> usize {
 async fn exit_when_replaced() {
     match litek8s_daemon::lock::replaced().await {
         Ok(directory) => {
-            crate::fail(&anyhow::anyhow!(
+            let _ = crate::fail(&anyhow::anyhow!(
                 "a file system was mounted over {}; restart litek8s to use it",
                 directory.display()
             ));

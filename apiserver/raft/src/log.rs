@@ -344,7 +344,7 @@ impl Log {
     pub(crate) fn take_grown(&self, limit: u64) -> bool {
         let grown = &self.shared.grown;
         let more = |bytes| (bytes > limit).then_some(0);
-        grown.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+        grown.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
     pub(crate) fn vote(&self) -> Option<Ballot> {

@@ -15,8 +15,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use litek8s_store::codec::{Reader, Writer};
 use litek8s_store::{DecodeError, Entry, Outcome};
-use openraft::raft::TransferLeaderRequest;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendError, AppendResult, TransferLeaderRequest};
 use openraft::vote::{RaftLeaderId, RaftVote as _};
 
 use crate::log::{Kind, Position, Record};
@@ -48,6 +49,56 @@ pub(crate) enum Request {
     ReadIndex,
     /// Checks that the receiver is the expected server of the expected cluster.
     Hello,
+}
+
+/// A follower's answer to an append.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Appended {
+    Success,
+    /// It has the entries only up to this one.
+    PartialSuccess(Option<LogId>),
+    /// It lacks the entry before the first one.
+    Conflict,
+    HigherVote(RaftVote),
+}
+
+impl Appended {
+    /// From openraft's result for a request that ends with the entry `last`.
+    pub(crate) fn from_result(result: AppendResult<TypeConfig>, last: Option<LogId>) -> Self {
+        match result {
+            Ok(accepted) if accepted >= last => Self::Success,
+            Ok(accepted) => Self::PartialSuccess(accepted),
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+
+    /// For openraft, as the result of a request with the entries after `previous`, up to `last`.
+    pub(crate) fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        Ok(match (self, previous) {
+            (Self::Success, _) => Ok(last),
+            (Self::PartialSuccess(accepted), _) => Ok(accepted),
+            (Self::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
+            (Self::Conflict, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            (Self::Conflict, None) => {
+                let error = io::Error::other("it reports a conflict before the first entry of the log");
+                return Err(RPCError::Network(NetworkError::new(&error)));
+            }
+        })
+    }
+
+    pub(crate) fn is_conflict(&self) -> bool {
+        *self == Self::Conflict
+    }
+}
+
+/// The entry with which a request ends, or after which an empty one stands.
+pub(crate) fn last_entry(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 /// A piece of a snapshot's file. Pieces are sent in order.
@@ -244,30 +295,27 @@ pub(crate) fn body(answer: Bytes) -> io::Result<Reader> {
     }
 }
 
-pub(crate) fn write_appended(
-    to: &mut Writer<'_>,
-    response: &AppendEntriesResponse<TypeConfig>,
-) -> io::Result<()> {
+pub(crate) fn write_appended(to: &mut Writer<'_>, response: &Appended) -> io::Result<()> {
     match response {
-        AppendEntriesResponse::Success => to.tag(0),
-        AppendEntriesResponse::PartialSuccess(id) => {
+        Appended::Success => to.tag(0),
+        Appended::PartialSuccess(id) => {
             to.tag(1)?;
             write_id(to, *id)
         }
-        AppendEntriesResponse::Conflict => to.tag(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        Appended::Conflict => to.tag(2),
+        Appended::HigherVote(vote) => {
             to.tag(3)?;
             write_vote(to, vote)
         }
     }
 }
 
-pub(crate) fn read_appended(from: &mut Reader) -> Result<AppendEntriesResponse<TypeConfig>, DecodeError> {
+pub(crate) fn read_appended(from: &mut Reader) -> Result<Appended, DecodeError> {
     Ok(match from.tag()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(read_id(from)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(read_vote(from)?),
+        0 => Appended::Success,
+        1 => Appended::PartialSuccess(read_id(from)?),
+        2 => Appended::Conflict,
+        3 => Appended::HigherVote(read_vote(from)?),
         other => return Err(from.error(format!("answer {other}"))),
     })
 }
@@ -325,12 +373,13 @@ fn read_append(from: &mut Reader) -> Result<AppendEntriesRequest<TypeConfig>, De
 fn write_candidate(to: &mut Writer<'_>, request: &VoteRequest<TypeConfig>) -> io::Result<()> {
     write_vote(to, &request.vote)?;
     write_id(to, request.last_log_id)?;
-    to.tag(u8::from(request.leadership_transfer))
+    to.tag(u8::from(request.leadership_transfer_from.is_some()))
 }
 
 fn read_candidate(from: &mut Reader) -> Result<VoteRequest<TypeConfig>, DecodeError> {
     let mut request = VoteRequest::new(read_vote(from)?, read_id(from)?);
-    request.leadership_transfer = from.tag()? == 1;
+    // The message says only that a leader has handed over, so the candidate's vote stands in for that leader's.
+    request.leadership_transfer_from = (from.tag()? == 1).then_some(request.vote);
     Ok(request)
 }
 
@@ -421,7 +470,7 @@ mod tests {
     fn votes_and_refusals_come_back() {
         let vote = RaftVote::from_leader_id(LeaderId::new(3, 9), false);
         let mut asked = VoteRequest::new(vote, None);
-        asked.leadership_transfer = true;
+        asked.leadership_transfer_from = Some(vote);
         let bytes = Request::Vote(asked.clone()).encode(&envelope(1, 2));
         let (Request::Vote(read), ..) = Request::decode(bytes, 1, 2).unwrap() else { panic!("another kind") };
         assert_eq!(read, asked);

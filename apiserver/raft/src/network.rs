@@ -17,9 +17,7 @@ use litek8s_store::codec::Reader;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{BasicNode, OptionalSend, RaftMetrics, RaftNetworkFactory, RaftNetworkV2};
@@ -29,7 +27,8 @@ use tokio::time::Instant;
 use crate::followers::{Answer, Followers};
 use crate::identity::Identity;
 use crate::message::{
-    self, Envelope, Piece, Recovered, Request, SentAway, Superseded, read_appended, read_vote, read_voted,
+    self, Appended, Envelope, Piece, Recovered, Request, SentAway, Superseded, last_entry, read_appended,
+    read_vote, read_voted,
 };
 use crate::paths::Paths;
 use crate::peer::{Peer, Transport, leads_home};
@@ -47,7 +46,7 @@ const APPEND_TIME: Duration = Duration::from_secs(10);
 /// snapshot and installed it.
 const PIECE_TIME: Duration = Duration::from_secs(60);
 
-type AppendResult = Result<(AppendEntriesResponse<TypeConfig>, bool), RPCError<TypeConfig>>;
+type AppendResult = Result<(Appended, bool), RPCError<TypeConfig>>;
 
 /// Creates the links to the other servers. Clones share their state.
 #[derive(Clone)]
@@ -288,7 +287,7 @@ impl Link {
             drop(crate::runtime::spawn(async move {
                 network.ask(&to, &Request::Append(rpc), timeout).await.is_ok()
             }));
-            return Ok(AppendEntriesResponse::Success);
+            return Ok(Appended::Success);
         }
         if rpc.entries.first().is_none_or(|entry| entry.log_id.leader_id.term == term) {
             return self.deliver(rpc, overlaps, timeout).await;
@@ -297,14 +296,14 @@ impl Link {
         let last = rpc.entries.last().map(|entry| entry.log_id);
         let trimmed = self.network.prefixes().trim(self.to.id, &mut rpc);
         let response = match rpc.entries.is_empty() && is_certain() {
-            true => AppendEntriesResponse::Success,
+            true => Appended::Success,
             false => self.deliver(rpc, overlaps, timeout).await?,
         };
         if trimmed && response.is_conflict() {
             let error = io::Error::other("its log is not what it seemed at the election");
             return Err(RPCError::Network(NetworkError::new(&error)));
         }
-        *searched() = last.filter(|_| matches!(response, AppendEntriesResponse::Success));
+        *searched() = last.filter(|_| matches!(response, Appended::Success));
         Ok(response)
     }
 
@@ -334,10 +333,10 @@ impl Link {
             self.network.prefixes().forget(self.to.id);
         }
         let answer = match &response {
-            AppendEntriesResponse::Success => Answer::Stored(last),
-            AppendEntriesResponse::PartialSuccess(_) => Answer::Stored(None),
-            AppendEntriesResponse::Conflict => Answer::Lacks(previous),
-            AppendEntriesResponse::HigherVote(_) => return Ok(response),
+            Appended::Success => Answer::Stored(last),
+            Appended::PartialSuccess(_) => Answer::Stored(None),
+            Appended::Conflict => Answer::Lacks(previous),
+            Appended::HigherVote(_) => return Ok(response),
         };
         let mut followers = self.network.followers();
         followers.set_nearly_full(&sent, nearly_full);
@@ -362,8 +361,9 @@ impl Follower for Link {
 impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = SnapshotFile;
 
-    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Response {
-        self.replicate(rpc, false, option.hard_ttl()).await
+    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Progress {
+        let (previous, last) = (rpc.prev_log_id, last_entry(&rpc));
+        self.replicate(rpc, false, option.hard_ttl()).await?.into_result(previous, last)
     }
 
     fn stream_append<'s, S>(

@@ -12,9 +12,10 @@ use futures::stream::{BoxStream, FuturesOrdered};
 use futures::{FutureExt, StreamExt};
 use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, sleep_until};
 
+use crate::message::{Appended, last_entry};
 use crate::space::written;
 use crate::types::{LogId, TypeConfig};
 
@@ -28,9 +29,9 @@ const MAX_REQUESTS: usize = 16;
 const MAX_BYTES: usize = 64 << 10;
 
 pub(crate) type Append = AppendEntriesRequest<TypeConfig>;
-pub(crate) type Response = Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>;
+pub(crate) type Response = Result<Appended, RPCError<TypeConfig>>;
 /// What openraft learns of one request.
-pub(crate) type Progress = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(crate) type Progress = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The receiver of a pipeline's requests.
 pub(crate) trait Follower: Sync {
@@ -57,7 +58,7 @@ struct Pipeline<'a> {
     requests: Option<BoxStream<'static, Append>>,
     pending: VecDeque<Pending>,
     /// The responses to the first of `pending`, and the calls of the others.
-    responses: VecDeque<AppendEntriesResponse<TypeConfig>>,
+    responses: VecDeque<Appended>,
     calls: FuturesOrdered<BoxFuture<'a, Response>>,
 }
 
@@ -89,8 +90,8 @@ impl Pipeline<'_> {
             tokio::select! {
                 biased;
                 Some(response) = self.calls.next() => match response {
-                    Ok(response @ AppendEntriesResponse::HigherVote(_)) => {
-                        return Some(self.end(Ok(response.into_stream_result(None, None))));
+                    Ok(response @ Appended::HigherVote(_)) => {
+                        return Some(self.end(response.into_result(None, None)));
                     }
                     Ok(response) => self.responses.push_back(response),
                     Err(error) => return Some(self.end(Err(error))),
@@ -108,8 +109,8 @@ impl Pipeline<'_> {
             let error = io::Error::other("an append may have overtaken the one before it");
             return Some(self.end(Err(RPCError::Network(NetworkError::new(&error)))));
         }
-        let is_success = matches!(response, AppendEntriesResponse::Success);
-        let progress = Ok(response.into_stream_result(request.previous, request.last));
+        let is_success = matches!(response, Appended::Success);
+        let progress = response.into_result(request.previous, request.last);
         Some(if is_success { progress } else { self.end(progress) })
     }
 
@@ -135,7 +136,7 @@ impl Pipeline<'_> {
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         });
         let (previous, overlaps) = (request.prev_log_id, !self.pending.is_empty());
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let last = last_entry(&request);
         self.pending.push_back(Pending {
             previous,
             last,
@@ -170,8 +171,7 @@ mod tests {
 
         fn send(&self, request: Append, _: bool, _: Duration) -> BoxFuture<'_, Response> {
             let lacks = request.prev_log_id.is_some_and(|id| id.index == 9);
-            let response =
-                if lacks { AppendEntriesResponse::Conflict } else { AppendEntriesResponse::Success };
+            let response = if lacks { Appended::Conflict } else { Appended::Success };
             tokio::time::sleep(*self).map(|()| Ok(response)).boxed()
         }
     }

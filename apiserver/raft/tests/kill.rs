@@ -32,7 +32,7 @@ async fn write_for_ever(directory: String) {
 }
 
 async fn write(replica: Replica, start: u64, writer: u64) {
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         let name = format!("{start}-{writer}-{number}");
         replica.propose(create(&name), None).await.unwrap();
         println!("acknowledged {name}");

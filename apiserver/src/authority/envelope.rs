@@ -44,7 +44,10 @@ mod tests {
 
     #[test]
     fn an_envelope_needs_both_the_recipients_key_and_the_old_cluster_key() {
-        let (old, [server, lost]) = (ClusterKey::of("old"), [(); 2].map(|()| KeyPair::generate().unwrap()));
+        let (old, [server, lost]) = (
+            ClusterKey::of("old"),
+            [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()),
+        );
         let (own, envelope) =
             (server.serialize_pem(), seal(&old, &server.subject_public_key_info(), "new").unwrap());
         assert_eq!(open(&old, &own, &envelope).as_deref(), Some("new"));

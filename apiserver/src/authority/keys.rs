@@ -44,7 +44,7 @@ impl Keys {
         }
         self.add_front_proxy(front_proxy, epoch, now)?;
         self.replaced.push(ClusterKey::of(service_account).id());
-        let key = rcgen::KeyPair::generate()?.serialize_pem();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem();
         self.service_account.push(key.clone());
         Ok(key)
     }

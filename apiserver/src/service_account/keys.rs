@@ -29,7 +29,7 @@ pub(super) fn open(path: &Path) -> Result<String, PkiError> {
     if let Some(pem) = files::read_if_exists(path).map_err(file)? {
         return Ok(pem);
     }
-    let pem = KeyPair::generate()?.serialize_pem();
+    let pem = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem();
     files::write_private(path, pem.as_bytes()).map_err(file)?;
     Ok(pem)
 }

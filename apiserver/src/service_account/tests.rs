@@ -8,7 +8,8 @@ use super::*;
 const NOW: i64 = 1_800_000_000;
 
 fn issuer() -> Issuer {
-    Issuer::from_pem(&rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap()
+    Issuer::from_pem(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem())
+        .unwrap()
 }
 
 fn store(objects: &[(&str, &str, &str, &str)]) -> View {

@@ -51,7 +51,7 @@ impl Writer {
             return;
         }
         let matches = |state: Option<&Arc<Object>>| state.map_or(Ok(false), |state| selection.matches(state));
-        let is = matches(Some(&event.object).filter(|_| event.kind != EventKind::Deleted));
+        let is = matches((event.kind != EventKind::Deleted).then_some(&event.object));
         let before =
             if event.kind == EventKind::Deleted { Some(&event.object) } else { event.previous.as_ref() };
         let (was, is) = match (matches(before.filter(|_| event.kind != EventKind::Added)), is) {

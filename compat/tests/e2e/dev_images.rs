@@ -47,7 +47,10 @@ impl Hub {
             life: Duration::from_secs(3600),
         };
         let certificate = ServingCertificate::new(&authority.issue(&leaf, SystemTime::now())?)?;
-        let tls = ServerConfig::builder().with_no_client_auth().with_cert_resolver(Arc::new(certificate));
+        let tls = ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(certificate));
         let (tls, secure, plain) =
             (Arc::new(tls), TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
         let hub = Arc::new(Self {

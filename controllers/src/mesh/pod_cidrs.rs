@@ -53,7 +53,7 @@ impl PodNetworks {
         Parts::new(cluster, self, taken).into_iter().flat_map(|parts| {
             (0..parts.count)
                 .rev()
-                .filter_map(move |number| Some(parts.nth(number)).filter(|_| !parts.taken.contains(&number)))
+                .filter_map(move |number| (!parts.taken.contains(&number)).then_some(parts.nth(number)))
         })
     }
 }

@@ -120,7 +120,8 @@ impl Authority {
     }
 
     fn create(common_name: &str, key: Option<&str>, now: SystemTime) -> Result<(Self, String), PkiError> {
-        let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem)?;
+        let key =
+            key.map_or_else(|| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256), KeyPair::from_pem)?;
         let certificate = ca_params(common_name, now - BACKDATE..now + CA_LIFE).self_signed(&key)?;
         let key_pem = key.serialize_pem();
         let (pem, der) = (certificate.pem(), certificate.der().to_vec());
@@ -131,7 +132,7 @@ impl Authority {
     /// Creates the CA that replaces this one, and its cross-certificate (RFC 5280 §3.5) in PEM. With that in their
     /// chain, the new CA's certificates are accepted by whoever trusts this one.
     pub fn successor(&self, name: &str, now: SystemTime) -> Result<(Identity, String), PkiError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = ca_params(name, inspect_der(&self.der)?.not_before..now + CA_LIFE);
         let certificate = params.self_signed(&key)?.pem();
         params.use_authority_key_identifier_extension = true;
@@ -193,7 +194,7 @@ impl Authority {
             let issued = old.not_after.checked_sub(leaf.life + BACKDATE).unwrap_or(old.not_before);
             validity = validity.start.min(issued.max(old.not_before))..validity.end.max(old.not_after);
         }
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let identity = Identity { certificate: self.sign(leaf, &key, validity)?, key: key.serialize_pem() };
         for (path, text) in [(key_path, &identity.key), (certificate_path, &identity.certificate)] {
             files::write_private(path, text.as_bytes()).map_err(|source| file(path, source))?;
@@ -216,7 +217,7 @@ impl Authority {
 
     /// Creates a key and signs a certificate for it.
     pub fn issue(&self, leaf: &Leaf, now: SystemTime) -> Result<Identity, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         Ok(Identity { certificate: self.sign(leaf, &key, validity(leaf, now))?, key: key.serialize_pem() })
     }
 

@@ -23,7 +23,7 @@ impl std::fmt::Debug for KeyAndRequest {
 
 /// Creates an ECDSA P-256 key and a request for it. The signer decides what the certificate contains.
 pub fn key_and_request(common_name: &str) -> Result<KeyAndRequest, PkiError> {
-    let key = KeyPair::generate()?.serialize_pem();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem();
     Ok(KeyAndRequest { request: request_for(&key, common_name)?, key })
 }
 

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use litek8s_plan::Mac;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::error::tolerate;
@@ -100,12 +100,12 @@ impl ApiVip {
     /// # Errors
     /// Without `CAP_NET_ADMIN`, or when the link is gone.
     pub async fn renew(&self, link: &ApiVipLink, seconds: u32) -> Result<(), KernelError> {
-        let (mut message, mut lifetime) = (self.message(link), CacheInfo::default());
+        let (mut message, mut lifetime) = (self.message(link), AddressCacheInfo::default());
         lifetime.ifa_valid = seconds;
         message.attributes.extend([
             AddressAttribute::CacheInfo(lifetime),
             AddressAttribute::RoutePriority(API_VIP_METRIC),
-            AddressAttribute::Flags(AddressFlags::Noprefixroute | AddressFlags::Nodad),
+            AddressAttribute::Flags(AddressFlags::NoPrefixRoute | AddressFlags::NoDad),
         ]);
         let what = || format!("addr replace {} dev {}", self.address, link.name);
         self.prober

@@ -103,7 +103,7 @@ impl DnsLink {
             delete_device(&self.rtnl).await?;
             let peer =
                 LinkMessageBuilder::<LinkUnspec>::new().name(PEER).setns_by_fd(self.namespace.raw_fd());
-            let peer = InfoData::Veth(InfoVeth::Peer(without_arp(peer.address(MAC.to_vec()).build())));
+            let peer = InfoData::Veth(vec![InfoVeth::Peer(without_arp(peer.address(MAC.to_vec()).build()))]);
             let pair = LinkVeth::new(DNS_DEVICE, PEER).set_info_data(peer).address(MAC.to_vec()).build();
             let what = || format!("link add {DNS_DEVICE} type veth");
             self.rtnl.change(RouteNetlinkMessage::NewLink(without_arp(pair)), CREATE, what).await?;
@@ -173,8 +173,8 @@ fn tolerate(result: Result<(), KernelError>, errnos: &[i32]) -> Result<(), Kerne
 }
 
 fn without_arp(mut link: LinkMessage) -> LinkMessage {
-    link.header.flags = LinkFlags::Noarp;
-    link.header.change_mask = LinkFlags::Noarp | LinkFlags::Up;
+    link.header.flags = LinkFlags::NoArp;
+    link.header.change_mask = LinkFlags::NoArp | LinkFlags::Up;
     link
 }
 
@@ -206,6 +206,6 @@ fn rule(family: AddressFamily, link: Option<&str>) -> RuleMessage {
         RuleAttribute::Priority(PRIORITY),
         RuleAttribute::Protocol(PROTOCOL),
     ];
-    message.attributes.extend(link.map(|link| RuleAttribute::Iifname(link.to_owned())));
+    message.attributes.extend(link.map(|link| RuleAttribute::IifName(link.to_owned())));
     message
 }

@@ -14,8 +14,8 @@ use ipnet::IpNet;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
 use rtnetlink::packet_route::link::{
-    AfSpecInet, AfSpecUnspec, InetDevConf, InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind,
-    InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+    AfSpecInet, AfSpecUnspec, InetDevConfRequest, InfoBridgePort, InfoData, InfoKind, InfoPortData,
+    InfoPortKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{
@@ -86,7 +86,8 @@ impl Links {
     pub async fn add_veth(&self, name: &str, peer: &str, peer_namespace: &Netns) -> Result<(), KernelError> {
         let far =
             LinkMessageBuilder::<LinkUnspec>::new().name(peer).setns_by_fd(peer_namespace.raw_fd()).build();
-        let message = LinkVeth::new(name, peer).set_info_data(InfoData::Veth(InfoVeth::Peer(far))).build();
+        let message =
+            LinkVeth::new(name, peer).set_info_data(InfoData::Veth(vec![InfoVeth::Peer(far)])).build();
         self.rtnl
             .change(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, || {
                 format!("link add {name} type veth peer {peer} netns {}", peer_namespace.name())
@@ -99,7 +100,7 @@ impl Links {
     /// # Errors
     /// When the name is taken.
     pub async fn add_bridge(&self, name: &str) -> Result<(), KernelError> {
-        let message = LinkBridge::new(name).build();
+        let message = LinkBridge::new(name).up().build();
         self.rtnl
             .change(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL, || {
                 format!("link add {name} type bridge")
@@ -113,7 +114,7 @@ impl Links {
     /// When there is no such link, or the link does not accept the address.
     pub async fn set_mac(&self, name: &str, mac: [u8; 6]) -> Result<(), KernelError> {
         let index = self.get(name).await?.index;
-        let message = LinkUnspec::new_with_index(index).address(mac.to_vec()).build();
+        let message = LinkUnspec::new_with_ifindex(index).address(mac.to_vec()).build();
         self.set(message, || format!("link set {name} address {mac:02x?}")).await
     }
 
@@ -124,7 +125,7 @@ impl Links {
     pub async fn attach(&self, port: &str, bridge: &str) -> Result<(), KernelError> {
         let bridge_index = self.get(bridge).await?.index;
         let index = self.get(port).await?.index;
-        let message = LinkUnspec::new_with_index(index).controller(bridge_index).up().build();
+        let message = LinkUnspec::new_with_ifindex(index).controller(bridge_index).up().build();
         self.set(message, || format!("link set {port} master {bridge} up")).await
     }
 
@@ -147,7 +148,7 @@ impl Links {
     /// When there is no such link.
     pub async fn set_up(&self, name: &str) -> Result<(), KernelError> {
         let index = self.get(name).await?.index;
-        self.set(LinkUnspec::new_with_index(index).up().build(), || format!("link set {name} up")).await
+        self.set(LinkUnspec::new_with_ifindex(index).up().build(), || format!("link set {name} up")).await
     }
 
     /// Sets a link's MTU, in bytes.
@@ -156,7 +157,7 @@ impl Links {
     /// When there is no such link, or it does not support that MTU.
     pub async fn set_mtu(&self, name: &str, mtu: u32) -> Result<(), KernelError> {
         let index = self.get(name).await?.index;
-        let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
+        let message = LinkUnspec::new_with_ifindex(index).mtu(mtu).build();
         self.set(message, || format!("link set {name} mtu {mtu}")).await
     }
 
@@ -166,7 +167,7 @@ impl Links {
     /// When there is no such link.
     pub async fn set_down(&self, name: &str) -> Result<(), KernelError> {
         let index = self.get(name).await?.index;
-        self.set(LinkUnspec::new_with_index(index).down().build(), || format!("link set {name} down")).await
+        self.set(LinkUnspec::new_with_ifindex(index).down().build(), || format!("link set {name} down")).await
     }
 
     /// Deletes a link; deleting one end of a veth pair deletes the other as well.
@@ -203,7 +204,7 @@ impl Links {
     pub(crate) async fn add_unrouted_address(&self, link: &Link, address: IpNet) -> Result<(), KernelError> {
         let mut message = address_message(link.index, address);
         message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Flags(_)));
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute));
         self.rtnl
             .change(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL, || {
                 format!("addr add {address} dev {} noprefixroute", link.name)
@@ -280,16 +281,11 @@ impl Links {
             Some(gateway) => format!("route replace {destination} via {gateway} dev {name}"),
             None => format!("route replace {destination} dev {name}"),
         };
-        let invalid = |error: String| KernelError::Refused {
-            what: what(),
-            source: std::io::Error::new(std::io::ErrorKind::InvalidInput, error),
-        };
-        let mut builder = RouteMessageBuilder::<IpAddr>::new()
+        let mut builder = RouteMessageBuilder::<IpAddr>::new_static()
             .destination_prefix(destination.network(), destination.prefix_len())
-            .map_err(|error| invalid(error.to_string()))?
             .output_interface(link.index);
         builder = match gateway {
-            Some(gateway) => builder.gateway(gateway).map_err(|error| invalid(error.to_string()))?,
+            Some(gateway) => builder.gateway(gateway),
             None => builder.scope(rtnetlink::packet_route::route::RouteScope::Link),
         };
         self.rtnl
@@ -315,12 +311,12 @@ pub(crate) fn hairpin_mode() -> LinkAttribute {
 /// Enables `promote_secondaries`: when a subnet's primary address is deleted, a secondary one takes its place instead
 /// of being deleted too.
 pub(crate) async fn promote_secondaries(rtnl: &Rtnl, name: &str) -> Result<(), KernelError> {
-    switch_on(rtnl, name, "promote_secondaries", |conf| conf.promote_secondaries = 1).await
+    switch_on(rtnl, name, "promote_secondaries", vec![InetDevConfRequest::PromoteSecondaries(1)]).await
 }
 
 /// Enables IPv4 forwarding of packets that arrive on the link.
 pub(crate) async fn allow_forwarding(rtnl: &Rtnl, name: &str) -> Result<(), KernelError> {
-    switch_on(rtnl, name, "forwarding", |conf| conf.forwarding = 1).await
+    switch_on(rtnl, name, "forwarding", vec![InetDevConfRequest::Forwarding(1)]).await
 }
 
 /// Sets a link's IPv4 sysctl by netlink (`IFLA_INET_CONF`), because `/proc/sys` is read-only in a container.
@@ -328,15 +324,12 @@ pub(crate) async fn switch_on(
     rtnl: &Rtnl,
     name: &str,
     key: &str,
-    set: impl FnOnce(&mut InetDevConf),
+    settings: Vec<InetDevConfRequest>,
 ) -> Result<(), KernelError> {
     let link = link_named(rtnl, name).await?;
     let mut message = LinkMessage::default();
     message.header.index = link.index;
-    // Fields that are zero are not sent, and their settings stay as they are.
-    let mut conf = InetDevConf::default();
-    set(&mut conf);
-    let inet = AfSpecUnspec::Inet(vec![AfSpecInet::DevConfRequest(conf)]);
+    let inet = AfSpecUnspec::Inet(vec![AfSpecInet::DevConfRequest(settings)]);
     message.attributes.push(LinkAttribute::AfSpecUnspec(vec![inet]));
     let what = || format!("sysctl net.ipv4.conf.{name}.{key}=1");
     rtnl.change(RouteNetlinkMessage::SetLink(message), 0, what).await
@@ -345,7 +338,7 @@ pub(crate) async fn switch_on(
 /// Deletes a link. A veth pair may be gone by itself meanwhile, with the namespace of its other end.
 pub(crate) async fn delete_link(rtnl: &Rtnl, name: &str) -> Result<(), KernelError> {
     let index = link_named(rtnl, name).await?.index;
-    let message = LinkUnspec::new_with_index(index).build();
+    let message = LinkUnspec::new_with_ifindex(index).build();
     rtnl.change(RouteNetlinkMessage::DelLink(message), 0, || format!("link delete {name}"))
         .await
         .map_err(|error| no_link(error, name))
@@ -478,15 +471,15 @@ pub(crate) fn link_of(message: &LinkMessage) -> Option<Link> {
 pub(crate) fn address_message(index: u32, address: IpNet) -> AddressMessage {
     match address {
         IpNet::V4(net) => AddressMessageBuilder::<Ipv4Addr>::new()
-            .index(index)
+            .ifindex(index)
             .address(net.addr(), net.prefix_len())
             .build(),
         IpNet::V6(net) => {
             let mut message = AddressMessageBuilder::<Ipv6Addr>::new()
-                .index(index)
+                .ifindex(index)
                 .address(net.addr(), net.prefix_len())
                 .build();
-            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+            message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
             message
         }
     }

@@ -55,9 +55,9 @@ impl Monitor {
     /// When the sockets cannot be opened.
     pub fn open(namespace: &Netns) -> Result<Self, KernelError> {
         let (sender, notices) = mpsc::channel(256);
-        let route = subscribe(namespace, netlink_sys::protocols::NETLINK_ROUTE, ROUTE_GROUPS)?;
+        let route = subscribe(namespace, libc::NETLINK_ROUTE, ROUTE_GROUPS)?;
         SockRef::from(route.socket_ref()).attach_filter(&pod_link_filter()).map_err(KernelError::Socket)?;
-        let netfilter = subscribe(namespace, netlink_sys::protocols::NETLINK_NETFILTER, NFTABLES_GROUP)?;
+        let netfilter = subscribe(namespace, libc::NETLINK_NETFILTER, NFTABLES_GROUP)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(watch(route, sender.clone(), route_notice));
         tasks.spawn(watch(netfilter, sender, |message| concerns(message, TABLE).then_some(Notice::Nft)));
@@ -76,13 +76,13 @@ impl Monitor {
     }
 }
 
-fn subscribe(namespace: &Netns, protocol: isize, groups: u32) -> Result<TokioSocket, KernelError> {
+fn subscribe(namespace: &Netns, protocol: i32, groups: u32) -> Result<TokioSocket, KernelError> {
     let runtime = tokio::runtime::Handle::try_current()
         .map_err(|error| KernelError::Socket(io::Error::other(error)))?;
     let opened = namespace.run(|| {
         let _guard = runtime.enter();
-        let mut socket = TokioSocket::new(protocol)?;
-        socket.socket_mut().bind(&SocketAddr::new(0, groups))?;
+        let socket = TokioSocket::new(protocol)?;
+        socket.socket_ref().bind(&SocketAddr::new(0, groups))?;
         Ok(socket)
     })?;
     opened.map_err(KernelError::Socket)

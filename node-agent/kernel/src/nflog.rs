@@ -49,9 +49,11 @@ impl PacketLog {
     pub async fn next(&self) -> Result<Vec<LoggedPacket>, KernelError> {
         loop {
             let mut ready = self.readable.readable().await.map_err(KernelError::Socket)?;
-            let mut datagram = Vec::with_capacity(8 << 10);
+            let mut datagram = vec![0; 8 << 10];
             match self.socket.recv(&mut datagram, libc::MSG_DONTWAIT) {
-                Ok(_) => return Ok(messages(&datagram).filter_map(|message| read(&message)).collect()),
+                Ok(length) => {
+                    return Ok(messages(&datagram[..length]).filter_map(|message| read(&message)).collect());
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
                 Err(error) => return Err(KernelError::Socket(error)),
@@ -61,7 +63,7 @@ impl PacketLog {
 }
 
 fn bind(group: u16) -> io::Result<Socket> {
-    let mut socket = Socket::new(netlink_sys::protocols::NETLINK_NETFILTER)?;
+    let socket = Socket::new(libc::NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     let mut request = Writer::default();
     request.message(CONFIG, NLM_F_REQUEST | NLM_F_ACK, 1, (0, group), |writer| {
@@ -73,9 +75,9 @@ fn bind(group: u16) -> io::Result<Socket> {
     socket.send_to(&request.bytes, &netlink_sys::SocketAddr::new(0, 0), 0)?;
     // The kernel answers within `send`. Packets may be queued before its answer.
     loop {
-        let mut datagram = Vec::with_capacity(8 << 10);
-        socket.recv(&mut datagram, libc::MSG_DONTWAIT)?;
-        if let Some(answer) = messages(&datagram).find_map(|message| Answer::of(&message)) {
+        let mut datagram = vec![0; 8 << 10];
+        let length = socket.recv(&mut datagram, libc::MSG_DONTWAIT)?;
+        if let Some(answer) = messages(&datagram[..length]).find_map(|message| Answer::of(&message)) {
             return if answer.errno == 0 { Ok(socket) } else { Err(answer.error()) };
         }
     }

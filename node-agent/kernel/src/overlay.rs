@@ -297,7 +297,7 @@ fn route_message(network: IpNet, to: Option<(u32, &MeshRoute)>) -> RouteMessage 
     message.attributes.push(RouteAttribute::Priority(MESH_METRIC));
     let Some((index, route)) = to else {
         message.header.kind = RouteType::Unspec;
-        message.header.scope = RouteScope::NoWhere;
+        message.header.scope = RouteScope::Nowhere;
         return message;
     };
     message.header.kind = RouteType::Unicast;

@@ -37,7 +37,7 @@ impl Links {
         if let Some(mac) = end.mac {
             peer = peer.address(mac.to_vec());
         }
-        let peer = InfoData::Veth(InfoVeth::Peer(peer.build()));
+        let peer = InfoData::Veth(vec![InfoVeth::Peer(peer.build())]);
         let port = LinkVeth::new(name, end.name).set_info_data(peer).mtu(bridge.mtu).controller(bridge.index);
         let what = || {
             let (bridge, peer, netns) = (&bridge.name, end.name, end.namespace.name());
@@ -51,7 +51,7 @@ impl Links {
     /// # Errors
     /// When the link is gone, or is not a port of a bridge.
     pub async fn set_pod_port_up(&self, port: &Link) -> Result<(), KernelError> {
-        let message = LinkUnspec::new_with_index(port.index).up().append_extra_attribute(hairpin_mode());
+        let message = LinkUnspec::new_with_ifindex(port.index).up().append_attribute(hairpin_mode());
         let what = || format!("link set {} up type bridge_slave hairpin on", port.name);
         self.rtnl.change(RouteNetlinkMessage::NewLink(message.build()), 0, what).await
     }
@@ -62,7 +62,7 @@ impl Links {
     /// # Errors
     /// When the link is gone.
     pub async fn isolating_parent(&self, link: &Link, node: &Self) -> Result<Option<Link>, KernelError> {
-        let request = RouteNetlinkMessage::GetLink(LinkUnspec::new_with_index(link.index).build());
+        let request = RouteNetlinkMessage::GetLink(LinkUnspec::new_with_ifindex(link.index).build());
         let answer = self.rtnl.ask(request, || format!("link show {}", link.name)).await?;
         let RouteNetlinkMessage::NewLink(message) = answer else {
             return Err(KernelError::Malformed("a link"));
@@ -86,9 +86,9 @@ impl Links {
     /// # Errors
     /// When the kernel refuses.
     pub async fn delete_default_routes(&self, link: &Link) -> Result<(), KernelError> {
-        let mut route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(link.index).build();
+        let mut route = RouteMessageBuilder::<Ipv4Addr>::new_static().output_interface(link.index).build();
         // These match any.
-        (route.header.protocol, route.header.scope) = (RouteProtocol::Unspec, RouteScope::NoWhere);
+        (route.header.protocol, route.header.scope) = (RouteProtocol::Unspec, RouteScope::Nowhere);
         loop {
             let what = || format!("route del default dev {}", link.name);
             match self.rtnl.change(RouteNetlinkMessage::DelRoute(route.clone()), 0, what).await {
@@ -111,7 +111,7 @@ impl Links {
         addresses: &[(IpNet, IpAddr)],
     ) -> Result<(), KernelError> {
         for (index, name) in [(LOOPBACK_INDEX, "lo"), (link.index, &link.name)] {
-            self.set(LinkUnspec::new_with_index(index).up().build(), || format!("link set {name} up"))
+            self.set(LinkUnspec::new_with_ifindex(index).up().build(), || format!("link set {name} up"))
                 .await?;
         }
         for &(address, gateway) in addresses {

@@ -17,6 +17,7 @@ use litek8s_plan::{Mac, NextHop, RouteKey};
 use rtnetlink::LinkUnspec;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::AddressMessage;
+use rtnetlink::packet_route::link::InetDevConfRequest;
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol};
 use rtnetlink::packet_route::rule::RuleMessage;
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
@@ -176,18 +177,17 @@ impl PolicyRouting {
         if link.up && link.mtu == vxlan.mtu && !self.is_filter_strict(link.index).await? {
             return Ok(());
         }
-        switch_on(&self.rtnl, name, "forwarding", |conf| {
-            (conf.forwarding, conf.rp_filter, conf.src_vmark) = (1, 2, vxlan.src_valid_mark.into());
-        })
-        .await?;
-        let up = LinkUnspec::new_with_index(link.index).mtu(vxlan.mtu).up().build();
+        let mut settings = vec![InetDevConfRequest::Forwarding(1), InetDevConfRequest::RpFilter(2)];
+        settings.extend(vxlan.src_valid_mark.then_some(InetDevConfRequest::SrcVmark(1)));
+        switch_on(&self.rtnl, name, "forwarding", settings).await?;
+        let up = LinkUnspec::new_with_ifindex(link.index).mtu(vxlan.mtu).up().build();
         let what = || format!("link set {name} up, with UDP port {}", vxlan.port);
         self.rtnl.change(Message::SetLink(up), 0, what).await
     }
 
     /// udev applies `net.ipv4.conf.*.rp_filter` of `sysctl.d` to every new link, ours too.
     async fn is_filter_strict(&self, index: u32) -> Result<bool, KernelError> {
-        let request = Message::GetLink(LinkUnspec::new_with_index(index).build());
+        let request = Message::GetLink(LinkUnspec::new_with_ifindex(index).build());
         let answer = self.rtnl.ask(request, || format!("link show {}", self.link)).await?;
         Ok(matches!(answer, Message::NewLink(link) if messages::rp_filter(&link) == Some(1)))
     }

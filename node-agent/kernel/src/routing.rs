@@ -16,11 +16,11 @@ use litek8s_plan::{
 };
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressProtocol, AddressScope,
 };
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopFlags,
-    RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopAttribute,
+    RouteNextHopFlags, RouteProtocol, RouteScope, RouteType,
 };
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
@@ -40,7 +40,7 @@ pub(crate) const DUMMY_LABEL: &str = "litek8s-drain";
 /// The metric of our IPv6 addresses (`IFA_RT_PRIORITY`, Linux 4.18). With these flags it marks them on kernels before
 /// 5.18, which ignore `IFA_PROTO`. It has no effect, because it is meant for the prefix route.
 const ADDRESS_METRIC: u32 = PROTOCOL as u32;
-const IPV6_FLAGS: AddressFlags = AddressFlags::Nodad.union(AddressFlags::Noprefixroute);
+const IPV6_FLAGS: AddressFlags = AddressFlags::NoDad.union(AddressFlags::NoPrefixRoute);
 /// The metric that marks the API's VIP in both families.
 pub(crate) const API_VIP_METRIC: u32 = 1_106_443;
 
@@ -93,7 +93,7 @@ pub(crate) fn read_address(message: &AddressMessage, names: &Names) -> Option<Fo
             AddressAttribute::CacheInfo(lifetime) => seconds = lifetime.ifa_valid,
             AddressAttribute::RoutePriority(ADDRESS_METRIC) => has_metric = true,
             AddressAttribute::Flags(flags) => {
-                no_prefix_route = flags.contains(AddressFlags::Noprefixroute);
+                no_prefix_route = flags.contains(AddressFlags::NoPrefixRoute);
                 has_flags = flags.contains(IPV6_FLAGS);
             }
             _ => {}
@@ -129,14 +129,14 @@ pub(crate) fn address_message(index: u32, key: &AddressKey, address: Option<&Add
     message.attributes.push(AddressAttribute::Address(local));
     let Some(address) = address else { return message };
     let mut flags = AddressFlags::empty();
-    flags.set(AddressFlags::Noprefixroute, address.no_prefix_route);
+    flags.set(AddressFlags::NoPrefixRoute, address.no_prefix_route);
     message.attributes.extend(address.label.clone().map(AddressAttribute::Label));
     // The preferred lifetime is 0, so the address is deprecated.
-    let mut lifetime = CacheInfo::default();
+    let mut lifetime = AddressCacheInfo::default();
     lifetime.ifa_valid = address.seconds;
     message.attributes.push(AddressAttribute::CacheInfo(lifetime));
     if key.family() == Family::V6 {
-        flags |= AddressFlags::Nodad;
+        flags |= AddressFlags::NoDad;
         message.attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)));
         message.attributes.push(AddressAttribute::RoutePriority(ADDRESS_METRIC));
     }
@@ -206,7 +206,7 @@ pub(crate) fn read_any_route(message: &RouteMessage, names: &Names) -> Option<(R
 
 fn read_hop(hop: &RouteNextHop, names: &Names) -> Option<Hop> {
     let gateway = hop.attributes.iter().find_map(|attribute| match attribute {
-        RouteAttribute::Gateway(address) => ip_of(address),
+        RouteNextHopAttribute::Gateway(address) => ip_of(address),
         _ => None,
     })?;
     let interface = names.get(&hop.interface_index)?.clone();
@@ -218,7 +218,7 @@ fn hop_message(hop: &Hop, indexes: &BTreeMap<String, u32>) -> Option<RouteNextHo
     let mut message = RouteNextHop::default();
     message.interface_index = *indexes.get(&hop.interface)?;
     message.hops = hop.weight.saturating_sub(1);
-    message.attributes.push(RouteAttribute::Gateway(hop.gateway.into()));
+    message.attributes.push(RouteNextHopAttribute::Gateway(hop.gateway.into()));
     Some(message)
 }
 
@@ -274,7 +274,7 @@ pub(crate) fn route_message(
         // To delete a route of any type, the message names only destination, metric, table and our protocol.
         Route::Other => {
             message.header.kind = RouteType::Unspec;
-            message.header.scope = RouteScope::NoWhere;
+            message.header.scope = RouteScope::Nowhere;
         }
         Route::Link { .. } | Route::Via { .. } | Route::Multipath { .. } => {}
     }
@@ -285,9 +285,9 @@ pub(crate) fn route_message(
 pub(crate) fn on_link(mut message: RouteMessage) -> RouteMessage {
     for attribute in &mut message.attributes {
         match attribute {
-            RouteAttribute::Gateway(_) => message.header.flags |= RouteFlags::Onlink,
+            RouteAttribute::Gateway(_) => message.header.flags |= RouteFlags::OnLink,
             RouteAttribute::MultiPath(hops) => {
-                hops.iter_mut().for_each(|hop| hop.flags |= RouteNextHopFlags::Onlink)
+                hops.iter_mut().for_each(|hop| hop.flags |= RouteNextHopFlags::OnLink)
             }
             _ => {}
         }
@@ -336,8 +336,8 @@ pub(crate) fn read_any_rule(message: &RuleMessage) -> Option<(Rule, RouteProtoco
                 rule.to = IpNet::new(*to, message.header.dst_len).ok();
             }
             RuleAttribute::Protocol(found) => protocol = *found,
-            RuleAttribute::Iifname(_)
-            | RuleAttribute::Oifname(_)
+            RuleAttribute::IifName(_)
+            | RuleAttribute::OifName(_)
             | RuleAttribute::IpProtocol(_)
             | RuleAttribute::UidRange(_)
             | RuleAttribute::SourcePortRange(_)

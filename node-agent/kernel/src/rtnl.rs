@@ -15,6 +15,8 @@ use rtnetlink::packet_core::{
     NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
 use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::proto::{ConnectionHandle, NetlinkProtoError, NetlinkResponseStream};
+use rtnetlink::sys::SocketAddr;
 use tokio::task::JoinHandle;
 
 use crate::{KernelError, Netns};
@@ -25,7 +27,8 @@ const DUMP_ATTEMPTS: usize = 10;
 /// A connection and the task that drives it. Dropping the value ends both.
 #[derive(Debug)]
 pub(crate) struct Rtnl {
-    handle: rtnetlink::Handle,
+    /// `rtnetlink::Handle` would hide the end of an interrupted dump, before which the kernel refuses the next one.
+    handle: ConnectionHandle<RouteNetlinkMessage>,
     driver: JoinHandle<()>,
     /// The kernel serves one dump at a time on a socket, and refuses a second one with `EBUSY`.
     listing: tokio::sync::Mutex<()>,
@@ -44,12 +47,25 @@ impl Rtnl {
             .map_err(|error| KernelError::Socket(io::Error::other(error)))?;
         let opened = namespace.run(|| {
             let _guard = runtime.enter();
-            rtnetlink::new_connection_with_strict_check()
+            rtnetlink::proto::new_connection(libc::NETLINK_ROUTE)
         })?;
-        let (mut connection, handle, _unsolicited) = opened.map_err(KernelError::Socket)?;
+        let (mut connection, handle, _unsolicited) = opened.map_err(failure)?;
+        connection.set_netlink_strict_chk(true).map_err(KernelError::Socket)?;
         // Needed to see the end of a dump, which says whether the dump was interrupted.
         connection.set_forward_done(true);
-        Ok(Self { handle, driver: runtime.spawn(connection), listing: tokio::sync::Mutex::default() })
+        let driver = runtime.spawn(async {
+            if let Err(error) = connection.await {
+                tracing::warn!(%error, "an rtnetlink connection failed");
+            }
+        });
+        Ok(Self { handle, driver, listing: tokio::sync::Mutex::default() })
+    }
+
+    fn send(
+        &self,
+        request: NetlinkMessage<RouteNetlinkMessage>,
+    ) -> Result<NetlinkResponseStream<RouteNetlinkMessage>, KernelError> {
+        self.handle.request(request, SocketAddr::new(0, 0)).map_err(failure)
     }
 
     /// Sends one change and waits for the kernel's acknowledgement. `what` describes the change in the error.
@@ -61,10 +77,10 @@ impl Rtnl {
     ) -> Result<(), KernelError> {
         let mut request = NetlinkMessage::from(message);
         request.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-        let mut answers = self.handle.clone().request(request).map_err(|_| KernelError::Closed)?;
+        let mut answers = self.send(request)?;
         while let Some(answer) = answers.next().await {
-            if let NetlinkPayload::Error(error) = answer.payload
-                && error.code.is_some()
+            if let NetlinkPayload::Error(error) = answer.map_err(failure)?.payload
+                && error.code != 0
             {
                 return Err(KernelError::Refused { what: what(), source: error.to_io() });
             }
@@ -80,9 +96,9 @@ impl Rtnl {
     ) -> Result<RouteNetlinkMessage, KernelError> {
         let mut request = NetlinkMessage::from(message);
         request.header.flags = NLM_F_REQUEST;
-        let mut answers = self.handle.clone().request(request).map_err(|_| KernelError::Closed)?;
+        let mut answers = self.send(request)?;
         while let Some(answer) = answers.next().await {
-            match answer.payload {
+            match answer.map_err(failure)?.payload {
                 NetlinkPayload::InnerMessage(message) => return Ok(message),
                 NetlinkPayload::Error(error) => {
                     return Err(KernelError::Refused { what: what(), source: error.to_io() });
@@ -116,17 +132,26 @@ impl Rtnl {
     ) -> Result<Option<Vec<RouteNetlinkMessage>>, KernelError> {
         let mut request = NetlinkMessage::from(message);
         request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-        let mut answers = self.handle.clone().request(request).map_err(|_| KernelError::Closed)?;
+        let mut answers = self.send(request)?;
         let mut list = Vec::new();
         let mut whole = true;
         let mut ended = false;
         while let Some(answer) = answers.next().await {
+            let answer = match answer {
+                // Another program's object with an attribute that the library cannot read must not hide all of ours.
+                Err(NetlinkProtoError::MalformedMessage { header, error, .. }) => {
+                    tracing::debug!(%error, subject, "skipping an entry that cannot be read");
+                    whole &= header.flags & NLM_F_DUMP_INTR == 0;
+                    continue;
+                }
+                answer => answer.map_err(failure)?,
+            };
             whole &= answer.header.flags & NLM_F_DUMP_INTR == 0;
             match answer.payload {
                 NetlinkPayload::InnerMessage(message) => list.push(message),
-                NetlinkPayload::Done(done) if done.code == 0 => ended = true,
+                NetlinkPayload::Done(done) if done.code.unwrap_or(0) == 0 => ended = true,
                 NetlinkPayload::Done(done) => {
-                    let source = io::Error::from_raw_os_error(-done.code);
+                    let source = io::Error::from_raw_os_error(-done.code.unwrap_or(0));
                     return Err(KernelError::Refused { what: format!("list {subject}"), source });
                 }
                 NetlinkPayload::Error(error) => {
@@ -143,5 +168,13 @@ impl Rtnl {
             return Err(KernelError::Closed);
         }
         Ok(whole.then_some(list))
+    }
+}
+
+fn failure(error: NetlinkProtoError) -> KernelError {
+    match error {
+        NetlinkProtoError::ConnectionClosed => KernelError::Closed,
+        NetlinkProtoError::SocketIo(error) => KernelError::Socket(error),
+        other => KernelError::Socket(io::Error::other(other)),
     }
 }

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
-use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteType};
+use rtnetlink::packet_route::route::{
+    RouteAttribute, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopAttribute, RouteType,
+};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use crate::KernelError;
@@ -102,20 +104,24 @@ fn next_routers(route: &RouteMessage, names: &Names) -> Vec<NextRouter> {
     let is_main = route.header.table == RouteHeader::RT_TABLE_MAIN && route.header.kind == RouteType::Unicast;
     let Some((key, _)) = read_any_route(route, names).filter(|_| is_main) else { return Vec::new() };
     let default_metric = (key.destination.prefix_len() == 0).then_some(key.metric);
-    let (mut hops, mut index) = (Vec::new(), None);
+    let (mut hops, mut index, mut gateway) = (Vec::new(), None, None);
+    let gateway_of = |hop: &RouteNextHop| {
+        hop.attributes.iter().find_map(|one| {
+            if let RouteNextHopAttribute::Gateway(address) = one { ip_of(address) } else { None }
+        })
+    };
     for attribute in &route.attributes {
         if let RouteAttribute::Oif(own) = attribute {
             index = Some(*own);
+        } else if let RouteAttribute::Gateway(address) = attribute {
+            gateway = ip_of(address);
         } else if let RouteAttribute::MultiPath(several) = attribute {
-            hops.extend(several.iter().map(|hop| (hop.interface_index, hop.attributes.as_slice())));
+            hops.extend(several.iter().map(|hop| (hop.interface_index, gateway_of(hop))));
         }
     }
-    hops.extend(index.map(|index| (index, route.attributes.as_slice())));
-    let routers = hops.into_iter().filter_map(|(index, attributes)| {
-        let gateway = |one: &RouteAttribute| {
-            if let RouteAttribute::Gateway(address) = one { ip_of(address) } else { None }
-        };
-        Some(NextRouter::new(names.get(&index)?, attributes.iter().find_map(gateway)?, default_metric))
-    });
+    hops.extend(index.map(|index| (index, gateway)));
+    let routers = hops
+        .into_iter()
+        .filter_map(|(index, gateway)| Some(NextRouter::new(names.get(&index)?, gateway?, default_metric)));
     routers.collect()
 }

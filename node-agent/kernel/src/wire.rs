@@ -236,12 +236,12 @@ impl NetfilterSocket {
     }
 
     fn open_here() -> io::Result<Self> {
-        let mut socket = Socket::new(netlink_sys::protocols::NETLINK_NETFILTER)?;
+        let socket = Socket::new(libc::NETLINK_NETFILTER)?;
         let port = socket.bind_auto()?.port_number();
         socket.set_ext_ack(true)?;
         socket.set_cap_ack(true)?;
         socket_buffer::set_receive_size(&socket, 4 << 20)?;
-        Ok(Self { socket, port, buffer: Vec::with_capacity(1 << 17) })
+        Ok(Self { socket, port, buffer: vec![0; 1 << 17] })
     }
 
     /// The socket's netlink address, by which notifications name the sender of a transaction.
@@ -281,10 +281,9 @@ impl NetfilterSocket {
 
     /// The next datagram. Without `wait`, returns `None` when none is queued.
     pub(crate) fn receive(&mut self, wait: bool) -> Result<Option<&[u8]>, KernelError> {
-        self.buffer.clear();
         let flags = if wait { 0 } else { libc::MSG_DONTWAIT };
         match self.socket.recv(&mut self.buffer, flags) {
-            Ok(_) => Ok(Some(&self.buffer)),
+            Ok(length) => Ok(Some(&self.buffer[..length])),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
             Err(error) => Err(KernelError::Socket(error)),
         }

@@ -89,7 +89,7 @@ impl Tls {
         let mut parameters = rcgen::CertificateParams::new([SERVER_NAME.to_owned()])?;
         // It ends with the process, whatever the two clocks say.
         parameters.not_before = rcgen::date_time_ymd(1970, 1, 1);
-        let key = rcgen::KeyPair::generate()?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let identity =
             Identity { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() };
         let config =

@@ -156,7 +156,7 @@ async fn keep(
 fn nonce(key: &KeyPair) -> Nonce {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &key.agree(key.public()));
     let seal = hmac::sign(&key, b"PCP");
-    let words = seal.as_ref().chunks_exact(4).filter_map(|word| word.try_into().ok());
+    let words = seal.as_ref().as_chunks().0.iter().copied();
     let mut words = words.map(u32::from_be_bytes);
     std::array::from_fn(|_| words.next().unwrap_or_default())
 }

@@ -26,7 +26,7 @@ fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
             padded[..chunk.len()].copy_from_slice(chunk);
             padded
         });
-        let lanes = std::array::from_fn(|lane| u8x16::new(bytes.as_chunks().0[lane]));
+        let lanes = std::array::from_fn(|lane| u8x16::from_array(bytes.as_chunks().0[lane]));
         let escaped = escaped(mask(lanes, b'\\', 0), &mut is_escaped);
         // Each bit becomes the parity of the quotes up to it.
         let quotes = mask(lanes, b'"', 0) & !escaped;
@@ -54,8 +54,8 @@ fn escaped(backslashes: u64, carry: &mut bool) -> u64 {
 #[inline]
 fn mask(lanes: [u8x16; 4], byte: u8, ignored: u8) -> u64 {
     lanes.iter().rev().fold(0, |mask, lane| {
-        let equal = (*lane | u8x16::splat(ignored)).cmp_eq(u8x16::splat(byte));
-        (mask << 16) | u64::from(equal.move_mask().cast_unsigned())
+        let equal = (*lane | u8x16::splat(ignored)).simd_eq(u8x16::splat(byte));
+        (mask << 16) | u64::from(equal.to_bitmask())
     })
 }
 

@@ -170,8 +170,8 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> Option<usize> {
 #[inline(always)]
 fn quote_or_backslash(bytes: &[u8], mut at: usize) -> Option<usize> {
     for _ in 0..2 {
-        let Some(chunk) = bytes.get(at..)?.first_chunk().copied().map(u8x16::new) else { break };
-        let found = (chunk.cmp_eq(u8x16::splat(b'"')) | chunk.cmp_eq(u8x16::splat(b'\\'))).move_mask();
+        let Some(chunk) = bytes.get(at..)?.first_chunk().copied().map(u8x16::from_array) else { break };
+        let found = (chunk.simd_eq(u8x16::splat(b'"')) | chunk.simd_eq(u8x16::splat(b'\\'))).to_bitmask();
         if found != 0 {
             return Some(at + found.trailing_zeros() as usize);
         }

@@ -74,9 +74,9 @@ pub(crate) fn string(out: &mut Vec<u8>, text: &str) {
 #[inline]
 pub(crate) fn needs_escapes(text: &str) -> bool {
     let any = |bytes: [u8; 16]| {
-        let bytes = u8x16::new(bytes);
-        let controls = bytes.min(u8x16::splat(0x1f)).cmp_eq(bytes);
-        (controls | bytes.cmp_eq(u8x16::splat(b'"')) | bytes.cmp_eq(u8x16::splat(b'\\'))).move_mask() != 0
+        let bytes = u8x16::from_array(bytes);
+        let controls = bytes.min(u8x16::splat(0x1f)).simd_eq(bytes);
+        (controls | bytes.simd_eq(u8x16::splat(b'"')) | bytes.simd_eq(u8x16::splat(b'\\'))).to_bitmask() != 0
     };
     let any_of = |low: u64, high: u64| any(((u128::from(high) << 64) | u128::from(low)).to_le_bytes());
     let bytes = text.as_bytes();

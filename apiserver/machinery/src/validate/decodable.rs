@@ -107,7 +107,7 @@ fn scalar(schema: &Schema, text: &str) -> Option<String> {
         return None;
     }
     let at = match crate::decode::base64_bytes(text).err()? {
-        DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,
+        DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol { offset: at, .. } => at,
         DecodeError::InvalidLength(at) => at,
         DecodeError::InvalidPadding => text.len(),
     };

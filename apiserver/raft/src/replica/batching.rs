@@ -60,7 +60,7 @@ impl Batches {
 
 async fn submit(raft: Raft<TypeConfig, Machine>, batch: Waiting) {
     let (proposals, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-    let submitted = raft.client_write_many(proposals).await;
+    let submitted = raft.client_write_many(proposals, openraft::raft::WriteOption::default()).await;
     // Without a quorum the answers may never come, and this task must not keep Raft running.
     drop(raft);
     let mut answers = match submitted {

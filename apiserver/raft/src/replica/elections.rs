@@ -76,7 +76,7 @@ impl Replica {
         f64::from(u16::from_le_bytes([low, high])) / f64::from(u16::MAX)
     }
 
-    async fn current_vote(&self) -> Option<RaftVote> {
+    pub(super) async fn current_vote(&self) -> Option<RaftVote> {
         self.inner.raft.with_raft_state(|state| *state.vote_ref()).await.ok()
     }
 
@@ -155,12 +155,12 @@ impl Replica {
     }
 
     pub(super) async fn answer_vote(&self, mut request: VoteRequest<TypeConfig>) -> VoteResult {
-        if !request.leadership_transfer && self.has_leader() {
+        if request.leadership_transfer_from.is_none() && self.has_leader() {
             let own = self.inner.raft.pre_vote(request).await?;
             return Ok(VoteResponse::new(own.vote, own.last_log_id, false));
         }
-        // The mark has no other effect than that openraft disregards its lease.
-        request.leadership_transfer = true;
+        // With its current vote there, openraft disregards its lease. It has no other effect.
+        request.leadership_transfer_from = self.current_vote().await;
         self.inner.raft.vote(request).await.inspect(|response| self.record_vote(response.vote))
     }
 }

@@ -77,7 +77,7 @@ impl Replica {
         self.inner.network.end_term(term);
         let end_of_term = Position { term, index: u64::MAX };
         let mut request = VoteRequest::new(RaftVote::new(term + 1, NOBODY), Some(end_of_term.into()));
-        request.leadership_transfer = true;
+        request.leadership_transfer_from = self.current_vote().await;
         // This fails only when openraft has stopped.
         let _ = self.inner.raft.vote(request).await;
     }

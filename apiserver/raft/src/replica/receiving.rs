@@ -59,7 +59,9 @@ impl Replica {
             Request::Append(append) => {
                 self.check_not_forked(append.vote.leader_id().term).await?;
                 self.record_leader(&append.vote);
-                let answered = raft.append_entries(append).await.map_err(io::Error::other)?;
+                let last = message::last_entry(&append);
+                let result = raft.append_entries(append).await.map_err(io::Error::other)?;
+                let answered = message::Appended::from_result(result, last);
                 let now = u64::try_from(self.inner.clock.now().as_millis()).unwrap_or(u64::MAX);
                 self.inner.heard.store(now.max(1), Ordering::Relaxed);
                 self.inner.network.sent_away.store(false, Ordering::Relaxed);

@@ -113,7 +113,7 @@ impl Document {
 }
 
 fn hash(bytes: &[u8]) -> String {
-    format!("{:X}", Sha256::digest(bytes))
+    litek8s_daemon::pki::hex(&Sha256::digest(bytes)).to_ascii_uppercase()
 }
 
 fn compress(bytes: &[u8]) -> std::io::Result<Vec<u8>> {

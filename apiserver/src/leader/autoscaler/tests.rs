@@ -78,7 +78,7 @@ impl World {
                 {"name": "proxy", "usage": {"cpu": "0", "memory": "10Mi"}},
             ]);
             let sample = json!({"metadata": metadata, "timestamp": ago(self.now, 0), "window": "10s", "containers": containers});
-            metrics.extend(Some(sample).filter(|_| *cpu >= 0));
+            metrics.extend((*cpu >= 0).then_some(sample));
         }
         self.metrics = Ok(metrics);
     }

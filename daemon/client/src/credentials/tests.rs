@@ -76,8 +76,16 @@ async fn signer(authority: Authority, token: &str) -> String {
     let own = authority.issue(&own, SystemTime::now()).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority.der().into()).unwrap();
-    let clients = rustls::server::WebPkiClientVerifier::builder(roots.into()).allow_unauthenticated();
-    let config = rustls::ServerConfig::builder().with_client_cert_verifier(clients.build().unwrap());
+    let clients = rustls::server::WebPkiClientVerifier::builder_with_provider(
+        roots.into(),
+        rustls::crypto::aws_lc_rs::default_provider().into(),
+    )
+    .allow_unauthenticated();
+    let config =
+        rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_client_cert_verifier(clients.build().unwrap());
     let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap();
     let tls = tokio_rustls::TlsAcceptor::from(Arc::new(config.with_single_cert(chain, key).unwrap()));

@@ -42,7 +42,7 @@ pub(super) fn select(
     let entries = entries.map(|entry| entry.strip_prefix("*.").unwrap_or(entry));
     let entries: Vec<&str> = entries.map(|entry| entry.trim_matches(['[', ']'])).collect();
     // Only whether the server is exempt is asked, so any proxy will do.
-    let matcher = Matcher::builder().https("http://proxy").no(entries.join(",")).build();
+    let matcher = Matcher::builder().https("http://proxy").no(entries.join(",")).build_lossy();
     if is_local || entries.contains(&"*") || matcher.intercept(server).is_none() {
         return Ok(None);
     }
@@ -61,7 +61,11 @@ pub(super) fn parse(url: &Uri, server: &Uri) -> anyhow::Result<Intercept> {
         scheme == "http",
         "{scheme}:// proxies are not supported: use an http:// proxy, or add the API server to NO_PROXY"
     );
-    Matcher::builder().all(url.to_string()).build().intercept(server).context("the proxy's URL is invalid")
+    Matcher::builder()
+        .all(url.to_string())
+        .build_lossy()
+        .intercept(server)
+        .context("the proxy's URL is invalid")
 }
 
 #[cfg(test)]

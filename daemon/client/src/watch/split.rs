@@ -11,7 +11,7 @@ pub(super) fn object(event: &str) -> Option<&str> {
 pub(super) fn head(event: &str) -> Option<(&str, &str)> {
     let (type_, rest) = event.strip_prefix(r#"{"type":""#)?.split_once('"')?;
     let (scalars, nested) = rest.strip_prefix(r#","object":{"#)?.split_once('{')?;
-    let metadata = Some(nested).filter(|_| scalars.ends_with(r#","metadata":"#))?;
+    let metadata = scalars.ends_with(r#","metadata":"#).then_some(nested)?;
     Some((type_, metadata.strip_prefix(r#""resourceVersion":""#)?.split_once('"')?.0))
 }
 

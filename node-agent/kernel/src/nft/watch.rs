@@ -80,7 +80,7 @@ struct Count {
 impl Events {
     /// Subscribes in the calling thread's namespace, to all transactions but those of the socket with `own_port`.
     pub(super) fn subscribe(scope: Scope, own_port: u32) -> io::Result<Self> {
-        let mut socket = Socket::new(netlink_sys::protocols::NETLINK_NETFILTER)?;
+        let socket = Socket::new(libc::NETLINK_NETFILTER)?;
         // Our own notifications are dropped before they are queued, since a large transaction would overflow the
         // queue. A datagram belongs to one transaction. BPF loads `nlmsg_pid` as if it were in network byte order.
         let filter = [
@@ -109,13 +109,13 @@ impl Events {
     fn receive(&self) -> MutexGuard<'_, Count> {
         let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         // The kernel fills a datagram up to `NLMSG_GOODSIZE`, which is at most 8 KiB.
-        let mut datagram = Vec::with_capacity(8 << 10);
+        let mut datagram = vec![0; 8 << 10];
         let mut changed = false;
         let emptied = (0..MAX_DATAGRAMS).any(|_| {
-            datagram.clear();
             match self.socket.recv(&mut datagram, libc::MSG_DONTWAIT) {
-                Ok(_) => {
-                    changed = changed || messages(&datagram).any(|message| self.scope.includes(&message))
+                Ok(length) => {
+                    changed =
+                        changed || messages(&datagram[..length]).any(|message| self.scope.includes(&message))
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
                 // `ENOBUFS`: notifications were lost.

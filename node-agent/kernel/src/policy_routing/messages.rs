@@ -10,24 +10,22 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use litek8s_plan::{Family, Route, RouteKey};
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressScope,
 };
 use rtnetlink::packet_route::link::{
     AfSpecInet, AfSpecUnspec, InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+    VxlanPortRange,
 };
 use rtnetlink::packet_route::route::{
-    RouteAttribute, RouteFlags, RouteIp6Tunnel as V6, RouteIp6TunnelFlags, RouteIpTunnel as V4,
-    RouteIpTunnelFlags, RouteLwEnCapType, RouteLwTunnelEncap as Encap, RouteMessage, RouteMetric,
-    RouteNextHop, RouteNextHopFlags, RouteProtocol, RouteScope, RouteType,
+    RouteAttribute, RouteFlags, RouteIp6Tunnel as V6, RouteIpTunnel as V4, RouteIpTunnelFlags,
+    RouteLwEncapType, RouteLwTunnelEncap as Encap, RouteMessage, RouteMetric, RouteMetricLock, RouteNextHop,
+    RouteNextHopAttribute, RouteNextHopFlags, RouteProtocol, RouteScope, RouteType,
 };
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use super::model::{PolicyAction, PolicyRoute, PolicyRule, Vxlan};
 use crate::KernelError;
 use crate::routing::{Names, ip_of, number_of, read_any_route, read_any_rule};
-
-/// `1 << RTAX_MTU`
-const LOCK_MTU: u32 = 1 << 2;
 
 pub(super) fn index(link: &str, names: &Names) -> Result<u32, KernelError> {
     let found = names.iter().find(|(_, name)| *name == link);
@@ -37,14 +35,14 @@ pub(super) fn index(link: &str, names: &Names) -> Result<u32, KernelError> {
 /// With the Generic Protocol Extension the payload is an IP packet, so no node needs another's hardware address.
 pub(super) fn link(name: &str, vxlan: &Vxlan) -> LinkMessage {
     let mut message = LinkMessage::default();
-    (message.header.flags, message.header.change_mask) = (LinkFlags::Noarp, LinkFlags::Noarp);
+    (message.header.flags, message.header.change_mask) = (LinkFlags::NoArp, LinkFlags::NoArp);
     let mut data = vec![
         InfoVxlan::CollectMetadata(true),
         InfoVxlan::Gpe,
         InfoVxlan::Learning(false),
         InfoVxlan::Port(vxlan.port),
     ];
-    data.extend(vxlan.source_ports.map(InfoVxlan::PortRange));
+    data.extend(vxlan.source_ports.map(|(low, high)| InfoVxlan::PortRange(VxlanPortRange::new(low, high))));
     message.attributes = vec![
         LinkAttribute::IfName(name.to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))]),
@@ -72,10 +70,10 @@ pub(super) fn address(index: u32, address: IpAddr) -> AddressMessage {
     message.header.index = index;
     message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
     if address.is_ipv6() {
-        let mut lifetime = CacheInfo::default();
+        let mut lifetime = AddressCacheInfo::default();
         lifetime.ifa_valid = u32::MAX;
         message.attributes.push(AddressAttribute::CacheInfo(lifetime));
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute));
     }
     message
 }
@@ -86,7 +84,7 @@ pub(super) fn any_route(key: &RouteKey, protocol: RouteProtocol) -> RouteMessage
     message.header.address_family = number_of(key.family());
     message.header.destination_prefix_length = key.destination.prefix_len();
     message.header.protocol = protocol;
-    message.header.scope = RouteScope::NoWhere;
+    message.header.scope = RouteScope::Nowhere;
     message.attributes = vec![
         RouteAttribute::Table(key.table),
         RouteAttribute::Destination(key.destination.network().into()),
@@ -121,8 +119,8 @@ pub(super) fn route(
             let mut hops = Vec::new();
             for link in links {
                 let mut hop = RouteNextHop::default();
-                (hop.interface_index, hop.flags) = (index(link, names)?, RouteNextHopFlags::Onlink);
-                hop.attributes.push(RouteAttribute::Gateway((*router).into()));
+                (hop.interface_index, hop.flags) = (index(link, names)?, RouteNextHopFlags::OnLink);
+                hop.attributes.push(RouteNextHopAttribute::Gateway((*router).into()));
                 hops.push(hop);
             }
             attributes.push(RouteAttribute::MultiPath(hops));
@@ -130,7 +128,7 @@ pub(super) fn route(
         PolicyRoute::Tunnel { vni, local, remote, mtu } => {
             attributes.push(RouteAttribute::Oif(index(vxlan, names)?));
             attributes.extend(encapsulation(u64::from(*vni), *local, *remote)?);
-            let locked = |mtu| vec![RouteMetric::Lock(LOCK_MTU), RouteMetric::Mtu(mtu)];
+            let locked = |mtu| vec![RouteMetric::Lock(RouteMetricLock::Mtu), RouteMetric::Mtu(mtu)];
             attributes.extend(mtu.map(locked).map(RouteAttribute::Metrics));
         }
     }
@@ -143,14 +141,14 @@ fn encapsulation(id: u64, local: IpAddr, remote: IpAddr) -> Result<[RouteAttribu
         (IpAddr::V4(local), IpAddr::V4(remote)) => {
             let flags = V4::Flags(RouteIpTunnelFlags::Checksum);
             (
-                RouteLwEnCapType::Ip,
+                RouteLwEncapType::Ip,
                 [V4::Id(id), V4::Source(local), V4::Destination(remote), flags].map(Encap::Ip),
             )
         }
         (IpAddr::V6(local), IpAddr::V6(remote)) => {
-            let flags = V6::Flags(RouteIp6TunnelFlags::Checksum);
+            let flags = V6::Flags(RouteIpTunnelFlags::Checksum);
             (
-                RouteLwEnCapType::Ip6,
+                RouteLwEncapType::Ip6,
                 [V6::Id(id), V6::Source(local), V6::Destination(remote), flags].map(Encap::Ip6),
             )
         }
@@ -171,7 +169,7 @@ pub(super) fn read_route(
 ) -> Option<(RouteKey, Option<PolicyRoute>)> {
     let (key, found) = read_any_route(message, names).filter(|_| message.header.protocol == protocol)?;
     if let Route::Multipath { hops, .. } = found
-        && (hops.len() > 1 || message.header.flags.contains(RouteFlags::Onlink))
+        && (hops.len() > 1 || message.header.flags.contains(RouteFlags::OnLink))
     {
         let links = hops.iter().map(|hop| hop.interface.clone()).collect();
         return Some((key, hops.first().map(|hop| PolicyRoute::OnLink(hop.gateway, links))));
@@ -223,7 +221,7 @@ pub(super) fn rule(rule: &PolicyRule, protocol: RouteProtocol) -> RuleMessage {
         PolicyAction::Lookup(table) => (RuleAction::ToTable, Some(RuleAttribute::Table(table))),
         PolicyAction::Goto(priority) => (RuleAction::Goto, Some(RuleAttribute::Goto(priority))),
         PolicyAction::Nop => (RuleAction::Nop, None),
-        PolicyAction::Blackhole => (RuleAction::Blackhole, None),
+        PolicyAction::Blackhole => (RuleAction::BlackHole, None),
     };
     let mut message = RuleMessage::default();
     message.header.family = number_of(rule.family);
@@ -237,7 +235,7 @@ pub(super) fn rule(rule: &PolicyRule, protocol: RouteProtocol) -> RuleMessage {
     ];
     message.attributes.extend(target);
     message.attributes.extend(rule.from.map(|from| RuleAttribute::Source(from.network())));
-    message.attributes.extend(rule.input.clone().map(RuleAttribute::Iifname));
+    message.attributes.extend(rule.input.clone().map(RuleAttribute::IifName));
     message.attributes.extend(rule.vni.map(|vni| RuleAttribute::TunId(vni.into())));
     message
 }
@@ -248,7 +246,7 @@ pub(super) fn read_rule(message: &RuleMessage, protocol: RouteProtocol) -> Optio
     let (mut input, mut vni, mut target) = (None, None, None);
     for attribute in &message.attributes {
         match attribute {
-            RuleAttribute::Iifname(name) => input = Some(name.clone()),
+            RuleAttribute::IifName(name) => input = Some(name.clone()),
             RuleAttribute::TunId(id) => vni = u32::try_from(*id).ok(),
             RuleAttribute::Goto(priority) => target = Some(*priority),
             _ => {}
@@ -258,7 +256,7 @@ pub(super) fn read_rule(message: &RuleMessage, protocol: RouteProtocol) -> Optio
         RuleAction::ToTable => PolicyAction::Lookup(found.table),
         RuleAction::Goto => PolicyAction::Goto(target?),
         RuleAction::Nop => PolicyAction::Nop,
-        RuleAction::Blackhole => PolicyAction::Blackhole,
+        RuleAction::BlackHole => PolicyAction::Blackhole,
         _ => return None,
     };
     let litek8s_plan::Rule { family, priority, from, mark, mask, .. } = found;

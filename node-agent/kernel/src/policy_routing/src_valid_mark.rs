@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use litek8s_plan::{Family, Interface};
-use rtnetlink::packet_core::{DefaultNla, Emitable, NLA_F_NESTED};
 use rtnetlink::packet_route::RouteNetlinkMessage as Message;
-use rtnetlink::packet_route::link::{AfSpecInet, AfSpecUnspec, LinkAttribute, LinkMessage};
+use rtnetlink::packet_route::link::{
+    AfSpecInet, AfSpecUnspec, InetDevConfRequest, LinkAttribute, LinkMessage,
+};
 use rtnetlink::packet_route::route::RouteProtocol;
 use rtnetlink::packet_route::rule::RuleMessage;
 
@@ -19,8 +20,6 @@ use crate::rtnl::Rtnl;
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(117);
 /// After the main table.
 const PRIORITY: u32 = 32_768;
-const IFLA_INET_CONF: u16 = 1;
-const IPV4_DEVCONF_SRC_VMARK: u16 = 24;
 
 pub(crate) async fn sync(
     rtnl: &Rtnl,
@@ -59,12 +58,9 @@ fn record(link: &str) -> RuleMessage {
     messages::rule(&rule, PROTOCOL)
 }
 
-/// By netlink, because `/proc/sys` is read-only in a container. rtnetlink's own attribute cannot carry a 0.
+/// By netlink, because `/proc/sys` is read-only in a container.
 async fn set(rtnl: &Rtnl, name: &str, index: u32, value: u32) -> Result<(), KernelError> {
-    let setting = DefaultNla::new(IPV4_DEVCONF_SRC_VMARK, value.to_ne_bytes().into());
-    let mut settings = vec![0; setting.buffer_len()];
-    setting.emit(&mut settings);
-    let inet = AfSpecInet::Other(DefaultNla::new(IFLA_INET_CONF | NLA_F_NESTED, settings));
+    let inet = AfSpecInet::DevConfRequest(vec![InetDevConfRequest::SrcVmark(value)]);
     let mut message = LinkMessage::default();
     message.header.index = index;
     message.attributes.push(LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![inet])]));

@@ -80,7 +80,7 @@ impl WireguardDevice {
             let attributes = vec![WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers), key];
             device.wireguard.set(name, attributes, || format!("wg set {name} private-key")).await?;
         }
-        let up = LinkUnspec::new_with_index(link.index).up().build();
+        let up = LinkUnspec::new_with_ifindex(link.index).up().build();
         device.set_link(up, || format!("link set {name} up")).await?;
         Ok(device)
     }
@@ -113,7 +113,7 @@ impl WireguardDevice {
             }
             MeshOp::Mtu(mtu) => {
                 let index = link_named(&self.rtnl, &self.name).await?.index;
-                return self.set_link(LinkUnspec::new_with_index(index).mtu(*mtu).build(), what).await;
+                return self.set_link(LinkUnspec::new_with_ifindex(index).mtu(*mtu).build(), what).await;
             }
             MeshOp::Allow { key, network } => {
                 return self.wireguard.add(&self.allowed(*network), *key, what).await;

@@ -29,7 +29,7 @@ impl VolumeId {
 }
 
 pub(crate) fn sha256(text: &str) -> String {
-    format!("{:x}", Sha256::digest(text))
+    litek8s_daemon::pki::hex(&Sha256::digest(text))
 }
 
 /// The API allows no other names. The node's disk does not rely on that.

@@ -90,7 +90,7 @@ pub async fn run<H: Handler>(directory: PathBuf, handler: H) {
 /// Holds the registration until it is aborted.
 async fn register<H: Handler>(socket: Socket, handler: H) {
     let mut backoff = BACKOFF;
-    for attempt in 1_u64.. {
+    for attempt in 1..=u64::MAX {
         match handshake(&socket, &handler).await {
             Ok(_registration) => std::future::pending::<()>().await,
             Err(error) if attempt == LOGGED_FAILURE => {

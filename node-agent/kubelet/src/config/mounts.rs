@@ -204,7 +204,7 @@ fn create_nested_mount_points(
     for inner in mounts {
         let around = mounts.iter().filter_map(|outer| {
             let relative = Path::new(&inner.destination).strip_prefix(&outer.destination).ok()?.to_str()?;
-            Some((outer, relative)).filter(|_| !relative.is_empty())
+            (!relative.is_empty()).then_some((outer, relative))
         });
         let Some((outer, relative)) = around.min_by_key(|(_, relative)| relative.len()) else { continue };
         if volumes.values().any(|volume| volume.projected && volume.path == outer.source) {

@@ -164,7 +164,10 @@ pub(crate) struct Stop {
 
 /// The ID of one run of a container: 64 hexadecimal digits, as log shippers expect.
 pub fn container_id(pod_uid: &str, container: &str, restart_count: i32) -> String {
-    format!("{:x}", Sha256::digest(format!("{pod_uid}/{container}/{restart_count}")))
+    Sha256::digest(format!("{pod_uid}/{container}/{restart_count}"))
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 impl PodState {

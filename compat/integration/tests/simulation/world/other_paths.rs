@@ -46,7 +46,7 @@ impl World {
     /// Sends a message to a loopback endpoint. TCP keeps the order.
     pub(super) fn tunnel(&mut self, from: usize, endpoint: SocketAddrV4, message: Message) {
         let (node, to, seen) = match endpoint.port().checked_sub(AGENT_END + 1).map(usize::from) {
-            Some(node) => (node, Some(node).filter(|_| self.lines[node].tls == Some(from)), AGENT_END),
+            Some(node) => (node, (self.lines[node].tls == Some(from)).then_some(node), AGENT_END),
             None => (from, self.lines[from].tls, AGENT_END + 1 + u16::try_from(from).unwrap()),
         };
         let Some(to) = to else { return };

@@ -126,7 +126,7 @@ fn mutate(mut bytes: Vec<u8>, (changes, cut): &Mutation) -> Vec<u8> {
 
 /// Without this, nearly every change to a header would end at its checksum.
 fn repair_checksums(mut bytes: Vec<u8>) -> Vec<u8> {
-    for block in bytes.chunks_exact_mut(512).filter(|block| block[257..262] == *b"ustar") {
+    for block in bytes.as_chunks_mut::<512>().0.iter_mut().filter(|block| block[257..262] == *b"ustar") {
         let mut header = tar::Header::from_byte_slice(block).clone();
         header.set_cksum();
         block.copy_from_slice(header.as_bytes());

@@ -28,8 +28,12 @@ pub(super) fn deploy(deployed: &Deployed<'_>) -> Result<Vec<Probe>> {
     roots.add(CertificateDer::from_pem_file(
         deployed.cluster.lab.data_dir(&Member::Server).join("pki/ca.crt"),
     )?)?;
-    let client =
-        ApiClient(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()));
+    let client = ApiClient(Arc::new(
+        ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    ));
     let target = SocketAddr::new(ADDRESS, 6443).to_string();
     Ok(vec![Probe { client: Client::Feature(Box::new(client)), app: "api", target }])
 }
