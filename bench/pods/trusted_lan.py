@@ -15,6 +15,7 @@ from harness.upstream_cluster import upstream_with_defaults
 from harness.waiting import eventually, expect
 
 NODES = ("node-1", "node-2")
+ROUTED_PROTOCOL = "119"
 ROUNDS, SECONDS, TARGET = 7, 3, 0.8
 
 METHOD = f"""## Method
@@ -47,10 +48,11 @@ class Stream:
         return float(result["end"]["sum_received"]["bits_per_second"]) / 8e6
 
 
-def expect_routed(cluster: Cluster) -> None:
-    for node, peer in (NODES, NODES[::-1]):
-        paths = json.loads(cluster.kubectl_get("node", node)["metadata"]["annotations"]["litek8s.dev/wireguard-paths"])
-        expect(paths["peers"][peer]["kind"] == "routed", paths)
+def expect_routed(cluster: DevCluster) -> None:
+    """Asks the kernel, because the API is out of reach once this process is in upstream's network."""
+    for node in NODES:
+        routes = cluster.inside(node, "ip", "-4", "route", "show", "table", "all", "proto", ROUTED_PROTOCOL)
+        expect("/24 via" in routes, routes)
 
 
 def compare(binary: Path) -> list[str]:
