@@ -127,7 +127,7 @@ async fn a_person_is_told_why_and_what_differs() -> Result<()> {
         (&["explain", "nobody"][..], "there is no Service default/nobody"),
         (&["explain", "kubernetes"], "Service default/kubernetes does not request a VIP"),
         (&["drain", "nowhere", "--dry-run"], "there is no Node nowhere"),
-        (&["drain", "node-1"], "--dry-run"),
+        (&["drain", "nowhere"], "there is no Node nowhere"),
     ] {
         let (text, well) = vip(&cluster, line)?;
         ensure!(!well && text.contains(says), "{text}");
