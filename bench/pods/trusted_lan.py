@@ -24,6 +24,9 @@ METHOD = f"""## Method
 one pod on each node. iperf3 sends one TCP stream for {SECONDS} s from pod to pod. The clusters take turns, and each
 figure is the median of {ROUNDS} rounds. Upstream's nodes have a bridge, routes to each other and kube-proxy in iptables
 mode. The links are veth pairs, so the figures measure processor time, not a network card.
+
+Both paths are entirely in the kernel. litek8s' packets pass more nftables chains and routing rules: those that guard the
+pods' addresses, and those of VIPs and DNS. No single one of them accounts for the difference.
 """
 
 
@@ -58,6 +61,8 @@ def expect_routed(cluster: DevCluster) -> None:
 def compare(binary: Path) -> list[str]:
     with contextlib.ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("nodes: 2")
+        # As on upstream's switch, which does not pass bridged packets to netfilter.
+        cluster.inside("lan", "sysctl", "-qew", "net.bridge.bridge-nf-call-iptables=0")
         ours = Stream(cluster, cleanup)
         encrypted = statistics.median(ours.megabytes_per_second() for _ in range(ROUNDS))
         cluster.kubectl("label", "node", *NODES, "litek8s.dev/trusted-lan=true")
