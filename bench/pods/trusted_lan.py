@@ -25,8 +25,8 @@ one pod on each node. iperf3 sends one TCP stream for {SECONDS} s from pod to po
 figure is the median of {ROUNDS} rounds. Upstream's nodes have a bridge, routes to each other and kube-proxy in iptables
 mode. The links are veth pairs, so the figures measure processor time, not a network card.
 
-Both paths are entirely in the kernel. litek8s' packets pass more nftables chains and routing rules: those that guard the
-pods' addresses, and those of VIPs and DNS. No single one of them accounts for the difference.
+Both paths are entirely in the kernel. litek8s' packets pass more nftables chains and routing rules: those that guard
+the pods' addresses, and those of VIPs and DNS. No single one of them accounts for the difference.
 """
 
 
