@@ -123,6 +123,7 @@ fn argo_cd_is_followed_through_generators_and_sources() -> Result<()> {
     let works = Lab::new(include_str!("argo.txt"))?.finds(&[
         ("edit", "Pod storage", "csi.kubeletRootDir"),
         ("edit", "Pod storage", "k3s/by-file"),
+        ("unchecked", "ApplicationSet labelled", "labels or annotations of a cluster"),
         ("edit", "Pod own/in-cluster", "k3s/in-cluster"),
         ("edit", "Pod apps/umbrella", "k3s/by-parent"),
         ("edit", "Pod apps/my-app", "k3s/inline"),

@@ -14,6 +14,7 @@ use super::repository::{self, walk};
 use crate::json::{any_string, items, merge, scalar, strings_mut, text};
 
 const MAX_APPLICATIONS: usize = 5_000;
+const OWN_NAME: &str = "in-cluster";
 const OWN_SERVER: &str = "https://kubernetes.default.svc";
 /// Helm has Go's templates and Sprig, as Argo CD has. This renders all texts for each set of parameters.
 const GO_TEMPLATES: &str = "rows:\n{{- range $set := .Values.sets }}\n- [{{ range $.Values.texts }}{{ tpl . $set | toJson }},{{ end }}]\n{{- end }}\n";
@@ -28,11 +29,9 @@ impl Renderer<'_> {
         ensure!(!sets.is_empty(), "its generators find nothing in this repository");
         let mut template = json!([spec["template"], spec["templatePatch"]]);
         let texts: Vec<String> = strings_mut(&mut template).into_iter().map(std::mem::take).collect();
-        let reads_cluster =
-            |text: &str| text.contains("metadata.labels") || text.contains("metadata.annotations");
+        let has_cluster = sets.iter().any(|set| set["nameNormalized"] == OWN_NAME);
         ensure!(
-            sets.iter().all(|set| set["server"] != OWN_SERVER || !set["metadata"].is_null())
-                || !texts.iter().any(|text| reads_cluster(text)) && !any_string(&json!(sets), &reads_cluster),
+            !(has_cluster && any_string(&json!([texts, sets]), &reads_metadata)),
             "it uses the labels or annotations of a cluster's Secret: check the running cluster"
         );
         let rows: Vec<Vec<String>> = if spec["goTemplate"] == true {
@@ -148,14 +147,19 @@ impl Renderer<'_> {
 
 /// The parameters of the cluster that Argo CD runs in. It is taken to match the generator's selector.
 fn own_cluster(options: &Value) -> Value {
-    let mut set =
-        json!({"name": "in-cluster", "nameNormalized": "in-cluster", "server": OWN_SERVER, "project": ""});
+    let mut set = json!({"name": OWN_NAME, "nameNormalized": OWN_NAME, "server": OWN_SERVER, "project": ""});
     let mut values = options.get("values").cloned().unwrap_or_else(|| json!({}));
     for text in strings_mut(&mut values) {
         *text = fill(&text.replace("{{ .", "{{ ").replace("{{.", "{{"), &set);
     }
     set["values"] = values;
     set
+}
+
+/// Whether a template has an expression that reads a cluster's labels or annotations.
+fn reads_metadata(template: &str) -> bool {
+    let mut expressions = template.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
+    expressions.any(|expression| expression.contains("metadata."))
 }
 
 fn normalized(name: &str) -> String {
