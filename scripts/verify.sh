@@ -32,6 +32,7 @@ check "licences and bans" cargo deny --locked --log-level error check licenses b
 check "words and file shape" python3 scripts/check-text.py
 check "tests of credentials and ports" python3 scripts/check-security-tests.py
 check "a name of its own for each test cluster" python3 scripts/check-cluster-names.py
+check "slots for every test of a group" python3 scripts/check-test-slots.py
 check "links in the documentation" python3 scripts/check-links.py
 check "the documentation site and its links" bash -c 'python3 scripts/test_docs_site.py && python3 scripts/docs_site.py --check'
 check "names and reasons in the documentation" python3 scripts/check-names.py
