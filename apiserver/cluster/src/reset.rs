@@ -140,6 +140,7 @@ fn move_files(directory: &Path, names: &[&str]) -> io::Result<PathBuf> {
     for name in names {
         fs::rename(directory.join(name), folder.join(name))?;
     }
+    litek8s_raft::release_reserved_space(&folder.join("raft"));
     set_damaged_keys_aside(directory, &time)?;
     sync(&folder)?;
     sync(directory).map(|()| folder)

@@ -144,6 +144,7 @@ impl Member {
                         removed.with_context(|| format!("remove {}", aside.display()))?;
                     }
                     std::fs::rename(&store, aside).with_context(|| format!("rename {}", store.display()))?;
+                    litek8s_raft::release_reserved_space(aside);
                     return Ok(joining);
                 }
                 Err(error) => last = error,

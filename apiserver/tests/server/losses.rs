@@ -134,6 +134,7 @@ async fn a_server_whose_disk_damaged_its_log_gets_everything_anew() {
     let (two, three) = (join("s2", &one).await, join("s3", &one).await);
     make(&three.admin(false).await, "kept").await;
     until(|| three.path("servers.json").exists().then_some(())).await;
+    until(|| three.path("raft/reserve-0").exists().then_some(())).await;
     let (directory, address, log) =
         (three.directory(), three.address(), three.path("raft/log-0000000000000001.seg"));
     three.stop().await;
@@ -146,7 +147,12 @@ async fn a_server_whose_disk_damaged_its_log_gets_everything_anew() {
     let admin = again.admin(false).await;
     assert_eq!(admin.get(&format!("{MAPS}/kept")).await.code, StatusCode::OK);
     make(&admin, "new").await;
-    assert!(again.path("raft.damaged").exists(), "what is left stays for whoever wants to look");
+    let kept = |name: &str| again.path("raft.damaged").join(name).exists();
+    assert!(kept("log-0000000000000001.seg"), "what is left stays for whoever wants to look");
+    assert!(
+        !kept("reserve-0") && !kept("spare.tmp"),
+        "the new store needs the space that the old one reserved"
+    );
     for server in [again, two, one] {
         server.stop().await;
     }

@@ -2,8 +2,10 @@
 //! one at a time, so that deletions and a compaction still find room.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::spare;
 use crate::disk::Disk;
 
 /// The number of files of a complete reserve.
@@ -14,6 +16,18 @@ pub(crate) struct Reserve(Mutex<Vec<u64>>);
 
 fn name(number: usize) -> String {
     format!("reserve-{number}")
+}
+
+/// Removes the reserve and the spare segment of a store that was moved aside, so that its successor can have that space.
+/// These files hold no data, and a replica that opens the store makes them again. A failure is only logged.
+pub fn release_reserved_space(store: &Path) {
+    for path in (0..PIECES).map(name).chain([spare::FILE.to_owned()]).map(|file| store.join(file)) {
+        if let Err(error) = std::fs::remove_file(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(path = %path.display(), %error, "failed to remove an unused file; you can delete it");
+        }
+    }
 }
 
 impl Reserve {

@@ -12,7 +12,7 @@ pub(super) const INSTALMENT: usize = 1 << 20;
 /// The most bytes of one write. The page cache makes folios as large as the write that fills them, and each later
 /// append and sync would walk all blocks of its folio.
 const MAX_WRITE: usize = 32 << 10;
-const FILE: &str = "spare.tmp";
+pub(super) const FILE: &str = "spare.tmp";
 
 /// A file that becomes a segment.
 pub(super) struct Spare {
