@@ -25,7 +25,7 @@ save() { # PROFILE DIRECTORY
     [ -d "$target/$2" ] && [ ! -e "$entry/$2" ] || return 0
     rm -rf "$entry.partial"
     mkdir -p "$entry" "$entry.partial/$2"
-    cp -a "$target/$2"/{.fingerprint,build,deps} "$entry.partial/$2"
+    cp -a "$target/$2/build" "$entry.partial/$2"
     cargo clean --quiet --locked --workspace --profile "$1" --target-dir "$entry.partial"
     mv "$entry.partial/$2" "$entry"
     rm -rf "$entry.partial"

@@ -24,9 +24,10 @@ pub fn litek8s() -> Result<PathBuf> {
         return Ok(path);
     }
     let test = std::env::current_exe()?;
-    // target/debug/deps/e2e-… → target/debug
+    // target/debug/build/litek8s-compat/HASH/out/e2e-… → target/debug
+    let build_directory = test.ancestors().find(|directory| directory.ends_with("build"));
     let profile =
-        test.parent().and_then(Path::parent).context("the test binary lies in no target directory")?;
+        build_directory.and_then(Path::parent).context("the test binary lies in no target directory")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
     build.args(["build", "--quiet", "--locked", "-p", "litek8s"]).current_dir(workspace());
