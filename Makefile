@@ -40,7 +40,7 @@ LONG_PARTS += one-line publish
 LONG_PARTS += containers
 LONG_PARTS += dev-docker dev-podman dev-vm
 LONG_PARTS += lxc
-LONG_PARTS += roles cluster-file three-machines
+LONG_PARTS += roles firewall cluster-file three-machines
 LONG_RUN = python3 scripts/long_run.py "$$(scripts/target-dir.sh)/test-long" $(LONG_PARTS) --only $(PARTS)
 
 .PHONY: test-long
@@ -111,6 +111,10 @@ long-roles:
 	@scripts/tools.sh machines
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
 	@PYTHONPATH=compat python3 compat/install/role_changes.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}"
+long-firewall:
+	@scripts/tools.sh machines
+	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
+	@PYTHONPATH=compat python3 compat/install/firewall_fix.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}"
 long-publish:
 	@scripts/tools.sh publish
 	@EVERY_PREFIX=1 python3 scripts/test_install_script.py

@@ -10,7 +10,7 @@ use std::io::Write;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use litek8s_compat::{Cluster, eventually, within};
 use litek8s_lab::{Layout, Member, Role};
 use serde_json::{Value, json};
@@ -39,6 +39,12 @@ fn is_refused(cluster: &Cluster, line: &str, input: &str, expected: &str) -> Res
     let text = notify(cluster, line, input).err().with_context(|| format!("{line} succeeded"))?.to_string();
     ensure!(text.contains(expected) && !text.contains(SECRET), "{line}: {text}");
     Ok(())
+}
+
+fn doctor(cluster: &Cluster) -> Result<String> {
+    let mut command = Command::new(cluster.program());
+    command.args(["doctor", "--no-probes", "--kubeconfig"]).arg(cluster.lab.kubeconfig());
+    Ok(String::from_utf8(command.output()?.stdout)?)
 }
 
 fn configure(cluster: &Cluster, spec: &Value) -> Result<()> {
@@ -72,7 +78,18 @@ fn set_up(cluster: &Cluster, receivers: &Receivers<'_>) -> Result<()> {
     receivers.trust()?;
     is_refused(cluster, "test", "", "403 Forbidden; check the token")?;
     cluster.api().await_condition(&["notification", "default"], "Delivered", "DeliveryFailed")?;
-    notify(cluster, &format!("add ntfy {token}"), &topic)?;
+    let report = doctor(cluster)?;
+    let (_, finding) = report.split_once("NotificationsFailing").with_context(|| report.clone())?;
+    let commands =
+        Vec::from_iter(finding.split("`litek8s notify ").skip(1).filter_map(|it| it.split('`').next()));
+    let [test, add] = commands[..] else { bail!("the fix has other commands: {report}") };
+    notify(cluster, &format!("{add} ntfy {token}"), &topic)?;
+    notify(cluster, test, "")?;
+    eventually("the end of the finding", || {
+        let report = doctor(cluster)?;
+        ensure!(report.contains("runtime") && !report.contains("NotificationsFailing"), "{report}");
+        Ok(())
+    })?;
     notify(cluster, &format!("add json {token}"), &format!("{NTFY}/{SECRET}-json"))?;
     notify(cluster, &format!("add heartbeat {token}"), &format!("{NTFY}/{SECRET}-heartbeat/trigger"))?;
     notify(cluster, "add alertmanager", ALERTMANAGER)?;
@@ -136,11 +153,7 @@ async fn a_dead_node_and_its_return_are_reported_once_although_the_leader_change
         ensure!(status.contains("no response within 15 s"), "{status}");
         Ok(())
     })?;
-    let report = Command::new(cluster.program())
-        .args(["doctor", "--no-probes", "--kubeconfig"])
-        .arg(cluster.lab.kubeconfig())
-        .output()?;
-    let mut public = String::from_utf8(report.stdout)?;
+    let mut public = doctor(cluster)?;
     ensure!(public.contains("NotificationsFailing"), "{public}");
     public += &cluster.kubectl.ok(&["get", "notifications,events", "-A", "-o", "yaml"])?;
     for server in cluster.lab.topology().servers() {
