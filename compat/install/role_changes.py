@@ -95,11 +95,11 @@ class RoleChanges:
         run("strip", "-o", program, self.fleet.binary)
         for machine in self.fleet.machines.values():
             run("install", program, machine.file("/root/litek8s"))
-        self.first.run("./litek8s install server --cluster-init")
+        self.first.run("./litek8s install server --cluster-init --node-name first")
         for machine in (self.second, self.machine):
             for name in ("agent-token", "server-token"):
                 machine.run(f"umask 077; cat >{name}", stdin=self.first.run(f"cat /var/lib/litek8s/{name}"))
-        self.second.run(f"./litek8s install server {JOIN} --token-file server-token")
+        self.second.run(f"./litek8s install server {JOIN} --node-name second --token-file server-token")
         settings = f"node-name: {NODE}\nnode-label: [room=kitchen]\nmax-pods: 7\n"
         self.machine.run("umask 077; mkdir /etc/litek8s; cat >/etc/litek8s/agent.yaml", stdin=settings)
         self.machine.run(f"./litek8s install agent {JOIN} --token-file agent-token")

@@ -235,7 +235,8 @@ mod long {
             Layout { servers: 3, servers_are_nodes: true, ipv6_only: true, homes, ..Layout::default() };
         let sites = Sites::up("sitessix", layout, Runtime::None).await?;
         sites.await_redundancy()?;
-        sites.prints(&CLOUD, "kubectl get --raw /v1-litek8s/servers", "[fd42:", 2)?;
+        let mesh_urls = r#"kubectl get --raw /v1-litek8s/servers | sed 's/.*"meshUrls"//; s/"].*//'"#;
+        sites.prints(&CLOUD, mesh_urls, "[fd42:", 2)?;
         sites.reaches_agents(&CLOUD, &[ONE, OTHER])?;
         sites.0.lab.power_off(&CLOUD).await?;
         sites.write_on(&[ONE, OTHER])?;

@@ -238,7 +238,7 @@ mod long {
             .pod("films-0")
             .shell("fallocate -l $(($(stat -fc '%a * %S' /data) - 8000000)) /data/1.film")?;
         advice(&cluster, "ClaimsFillDisk")?;
-        ensure!(doctor(&cluster)?.contains("the PVC default/data-films-0 is already bound"));
+        ensure!(doctor(&cluster)?.contains("the PVC default/data-films-0 uses"));
         cluster.pod("films-0").shell("fallocate -l 2000000 /data/2.film")?;
         cluster.pod("films-0").await_event("FailedMount", "was filling the node's disk")?;
         await_pressure(&cluster, DISK_PRESSURE, "False ")?;

@@ -60,9 +60,11 @@ impl Application {
         Ok(Self { outside, listener, connections: Vec::new(), _pod: pod, cluster })
     }
 
-    /// Opens a connection to each VIP.
+    /// Opens a connection to each VIP, through its current holder.
     pub(crate) fn connect(&mut self) -> Result<()> {
         for vip in VIPS {
+            // Until a move is announced, the client would send its SYN to the former holder, which serves it.
+            self.cluster.run(&Member::Outside, &["ip", "neigh", "flush", "to", vip])?;
             let address = SocketAddr::new(vip.parse()?, 7);
             let connect = || TcpStream::connect_timeout(&address, Duration::from_secs(5));
             let client = eventually("a connection", || Ok(self.outside.run(connect)??))?;

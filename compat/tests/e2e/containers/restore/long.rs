@@ -25,7 +25,7 @@ async fn any_backup_reaches_a_bound_a_deleted_and_a_stranded_claim() -> Result<(
     owner.run(&on_host(&owner, block("Without litek8s", 0)?))?;
     ensure!(owner.run("cat files/litek8s/claims/default/data/rows")? == "later");
 
-    owner.refused("litek8s backup run typo", "is not a local-path PVC")?;
+    owner.refused("litek8s backup run typo", "there is no PVC default/typo")?;
     owner.refused("litek8s backup restore typo", "has no backup")?;
     owner.refused("litek8s backup restore data", "pass --evict")?;
     owner.refused("litek8s backup restore data --node node-2 --evict", "also needs default/log")?;
