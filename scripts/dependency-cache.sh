@@ -18,7 +18,7 @@ restore() { # DIRECTORY
     [ -d "$entry/$1" ] && [ ! -e "$target/$1" ] || return 0
     say "taking the compiled dependencies from $entry/$1"
     mkdir -p "$target"
-    cp -a "$entry/$1" "$target"
+    cp -a "$entry"/{CACHEDIR.TAG,"$1"} "$target"
 }
 
 save() { # PROFILE DIRECTORY
@@ -26,8 +26,10 @@ save() { # PROFILE DIRECTORY
     rm -rf "$entry.partial"
     mkdir -p "$entry" "$entry.partial/$2"
     cp -a "$target/$2/build" "$entry.partial/$2"
+    # Cargo cleans only a directory that has its tag.
+    cp "$target/CACHEDIR.TAG" "$entry.partial"
     cargo clean --quiet --locked --workspace --profile "$1" --target-dir "$entry.partial"
-    mv "$entry.partial/$2" "$entry"
+    mv "$entry.partial"/{CACHEDIR.TAG,"$2"} "$entry"
     rm -rf "$entry.partial"
 }
 
