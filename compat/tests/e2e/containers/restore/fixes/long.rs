@@ -138,9 +138,10 @@ async fn the_commands_for_lost_data_end_their_findings() -> Result<()> {
     // The claim no longer has the damaged file, so no new backup can complete the first one.
     owner.cluster.pod("db-0").shell("rm /data/table /data/twin")?;
     owner.run(&format!(
-        "echo damage | dd of=$(ls -S {folder}/data/*/* | head -1) bs=1 seek=1500000 conv=notrunc
-        ! litek8s backup check --read-data; litek8s backup run"
+        "echo damage | dd of=$(ls -S {folder}/data/*/* | head -1) bs=1 seek=1500000 conv=notrunc"
     ))?;
+    owner.refused("litek8s backup check --read-data", "is damaged")?;
+    owner.run("litek8s backup run")?;
     within(GUARD, "the incomplete snapshots", || {
         ensure!(owner.commands("RepositoryDamaged")?[0] == "restic restore");
         Ok(())
