@@ -145,7 +145,14 @@ async fn copy(client: &mut TcpStream, server: &mut TcpStream) -> io::Result<(u64
         to_client.shutdown().await.map(|()| copied)
     });
     tokio::select! {
-        received = &mut requests => Ok((received?, responses.await?)),
+        received = &mut requests => match received {
+            // The server has closed the connection, but its last response may still be waiting to be read.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                let sent = tokio::time::timeout(HALF_CLOSED, responses).await.map_err(|_| error)??;
+                Ok((0, sent))
+            }
+            received => Ok((received?, responses.await?)),
+        },
         sent = &mut responses => {
             let sent = sent?;
             // No error and so no reset, which would discard what a slow client has not received yet.
@@ -196,5 +203,24 @@ mod tests {
         let mut received = String::new();
         client.read_to_string(&mut received).await.unwrap();
         assert_eq!(received, "bye");
+    }
+
+    #[tokio::test]
+    async fn the_last_response_arrives_although_the_client_still_writes() {
+        // `select!` picks at random which direction it copies first.
+        for _ in 0..32 {
+            let ((mut client, mut front), (mut back, mut server)) = (pair().await, pair().await);
+            server.write_all(b"bye").await.unwrap();
+            drop(server);
+            let refused = async { while back.write_all(b"late").await.is_ok() {} };
+            tokio::time::timeout(Duration::from_secs(60), refused).await.unwrap();
+            client.write_all(b"later").await.unwrap();
+            client.shutdown().await.unwrap();
+            front.readable().await.unwrap();
+            assert_eq!(copy(&mut front, &mut back).await.unwrap().1, 3);
+            let mut received = String::new();
+            client.read_to_string(&mut received).await.unwrap();
+            assert_eq!(received, "bye");
+        }
     }
 }
