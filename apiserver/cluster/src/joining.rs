@@ -144,7 +144,7 @@ impl Application<'_> {
         };
         let (ca, token) = (read("pki/ca.crt")?, read("server-token")?.parse()?);
         let id: u64 = joining.id.parse().context("the server sent an invalid member ID")?;
-        let is_voter = || replica.status().voters.contains(&id);
+        let is_voter = || replica.voters().contains(&id);
         if !is_voter() && !self.enter(joining, &ca, &token).await?.reached {
             self.await_leader(replica).await?;
         }

@@ -189,7 +189,7 @@ async fn vote(
     ready: &Readiness,
 ) -> anyhow::Result<std::convert::Infallible> {
     let id = pass.id()?;
-    let votes = || replica.status().voters.contains(&id);
+    let votes = || replica.voters().contains(&id);
     // A witness asks for admission only once, so that one that was removed stays removed.
     if !pass.is_member()
         && !votes()

@@ -2,7 +2,7 @@
 //! and a node id, and then for membership. Administrators list and remove servers, and `litek8s server snapshot save`
 //! fetches the whole cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::time::SystemTime;
 
@@ -441,36 +441,55 @@ async fn members(api: &Api) -> Value {
     let survey = Survey::observe(api, &members, &live).await;
     let serving = api.servers.now(&view, api.clock.now());
     let wanted = Wanted::read(&view).ok().flatten().unwrap_or_else(|| Wanted::of(&members));
-    let status = api.replica.status();
+    let (leader, voters) = (api.replica.status().leader, api.replica.voters());
     let mut rows = BTreeMap::new();
     for member in &members {
-        let role = if status.leader == Some(member.id) {
-            "leader"
-        } else if member.witness {
-            "witness"
-        } else if status.voters.contains(&member.id) {
-            "voter"
-        } else {
-            "learner"
-        };
         let stays = wanted.0.get(&member.name).is_some_and(|entry| entry.id == member.id.to_string());
-        let role = if stays { role } else { "leaving" };
-        rows.insert(member.name.clone(), (role, member.address.clone()));
+        let role = if stays { role(member, leader, &voters) } else { "leaving" };
+        rows.insert(member.name.clone(), (role, member.address.clone(), member.witness));
     }
     for (name, entry) in &wanted.0 {
         let joins = !members.iter().any(|member| member.id.to_string() == entry.id);
         if joins {
-            rows.insert(name.clone(), ("joining", entry.address.clone()));
+            rows.insert(name.clone(), ("joining", entry.address.clone(), entry.witness));
         }
     }
-    let row = |(name, (role, address)): (String, (&str, String))| {
+    let row = |(name, (role, address, witness)): (String, (&str, String, bool))| {
         let server = serving.iter().find(|server| server.name == name);
         let url = server.map(|server| format!("https://{}", server.address));
         json!({
             "name": name, "role": role, "raftAddress": address, "url": url, "live": live.contains(&name),
             "critical": survey.critical.contains(&name), "paths": survey.paths.get(&name),
-            "health": server.map(|_| health(api, &name)).unwrap_or_default(),
+            "health": server.map(|_| health(api, &name)).unwrap_or_default(), "witness": witness,
         })
     };
     json!({"servers": rows.into_iter().map(row).collect::<Vec<_>>(), "warning": survey.warning})
+}
+
+/// The role of a member that stays. Clients take every role but `learner` to mean that the member's vote counts.
+fn role(member: &Peer, leader: Option<u64>, voters: &BTreeSet<u64>) -> &'static str {
+    if leader == Some(member.id) {
+        "leader"
+    } else if !voters.contains(&member.id) {
+        "learner"
+    } else if member.witness {
+        "witness"
+    } else {
+        "voter"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_or_a_witness_is_a_learner_until_it_votes() {
+        let role_of = |id, witness| {
+            let member = Peer { id, name: String::new(), address: String::new(), witness };
+            role(&member, Some(1), &BTreeSet::from([1, 2]))
+        };
+        assert_eq!([1, 2, 3].map(|id| role_of(id, false)), ["leader", "voter", "learner"]);
+        assert_eq!([2, 3].map(|id| role_of(id, true)), ["witness", "learner"]);
+    }
 }

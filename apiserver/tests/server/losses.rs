@@ -241,6 +241,9 @@ async fn two_servers_and_a_witness_lose_one_and_go_on() {
         rows.iter().any(|row| row["name"] == "w" && row["role"] == "witness" && row["live"] == true)
     };
     admin.until("/v1-litek8s/servers/:members", votes).await;
+    let members = admin.get("/v1-litek8s/servers/:members").await.json();
+    let witnesses = members["servers"].as_array().unwrap().iter().map(|row| &row["witness"]);
+    assert_eq!(Vec::from_iter(witnesses), [false, false, true]);
     let served = |found: &Value| found["servers"].as_array().unwrap().len() == 2;
     admin.until("/v1-litek8s/servers", served).await;
     let kept = |name: &str| std::fs::read_to_string(data_dir.join(name)).unwrap();

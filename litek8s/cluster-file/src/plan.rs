@@ -281,8 +281,8 @@ impl<'a> Situation<'a> {
         };
         install.leaves_quorum = member.is_some_and(|member| match role {
             Role::Agent => true,
-            Role::Witness => member.role != "witness" && has(Role::Server),
-            Role::Server => member.role == "witness",
+            Role::Witness => !member.is_witness() && has(Role::Server),
+            Role::Server => member.is_witness(),
         });
         Some(install)
     }
@@ -353,7 +353,7 @@ impl<'a> Situation<'a> {
     }
 
     fn check_a_server_stays(&self, plan: &Plan) -> Result<()> {
-        let stays = |index: usize| self.member(index).is_some_and(|member| member.role != "witness");
+        let stays = |index: usize| self.member(index).is_some_and(|member| !member.is_witness());
         ensure!(
             self.state.is_none() || self.file.servers().any(stays) || plan.installs().next().is_none(),
             "none of the cluster's present servers is a server in the file. To move the server, first apply a file \

@@ -28,9 +28,15 @@ pub(crate) struct Member {
     pub(crate) live: bool,
     /// Whether the quorum is lost without it.
     pub(crate) critical: Option<bool>,
+    /// Also true while a witness joins or leaves. Servers of 0.3.0 report only the role.
+    pub(crate) witness: bool,
 }
 
 impl Member {
+    pub(crate) fn is_witness(&self) -> bool {
+        self.witness || self.role == "witness"
+    }
+
     pub(crate) fn is_healthy(&self) -> bool {
         self.live && matches!(self.role.as_str(), "leader" | "voter" | "witness")
     }

@@ -68,6 +68,7 @@ impl World {
                     role: role.into(),
                     live: true,
                     critical: Some(world.file.voters() < 3),
+                    witness: machine.role == Role::Witness,
                 };
                 state.members.insert(machine.name.clone(), member);
             }
