@@ -19,6 +19,8 @@ const LASTING: [&str; 6] =
 const MAX_OUTAGE: SignedDuration = SignedDuration::from_hours(24);
 const RETRY: &str =
     "correct that cause; the backup is retried automatically, or run `litek8s backup run` to retry it now";
+const RESTIC_SETTINGS: &str =
+    "For restic, set RESTIC_REPOSITORY and RESTIC_PASSWORD to the values in the recovery file";
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let listed = |claim| {
@@ -49,7 +51,7 @@ fn damage(config: &BackupConfig) -> Option<Finding> {
     } else {
         format!(
             "no backup expires until the damaged snapshots are gone. Save what you still need from them with `restic \
-             restore`, then run `restic forget {}` and `litek8s backup run`",
+             restore`, then run `restic forget {}` and `litek8s backup run`. {RESTIC_SETTINGS}",
             damage.snapshots.join(" ")
         )
     };
@@ -93,9 +95,11 @@ fn failures(config: &BackupConfig, now: Timestamp) -> Vec<Finding> {
 
 fn exposed_keys(config: &BackupConfig) -> Option<Finding> {
     let exposed = config.condition(backup::KEYS_PROTECTED).filter(|it| it.status == "False")?;
-    let fix = "store that passphrase outside the cluster, run `litek8s backup run`, and then remove the \
-         server's earlier snapshots with `restic forget`";
-    Some(warning(title(config), &exposed.reason, exposed.message.clone(), fix))
+    let fix = format!(
+        "store that passphrase outside the cluster, run `litek8s backup run`, and then remove the server's \
+         earlier snapshots with `restic forget`. {RESTIC_SETTINGS}"
+    );
+    Some(warning(title(config), &exposed.reason, exposed.message.clone(), &fix))
 }
 
 /// A schedule that starts no run has no failure to show.
