@@ -13,6 +13,6 @@ private_apt() {
     # shellcheck disable=SC2016
     security=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian-Security' | sed -n 1p)
     echo "deb [signed-by=$keyring] $mirror $suite main" >"$apt/sources.list"
-    [ -z "$security" ] || echo "deb [signed-by=$keyring] $security $suite-security main" >>"$apt/sources.list"
+    [[ -z $security || $suite == *-backports ]] || echo "deb [signed-by=$keyring] $security $suite-security main" >>"$apt/sources.list"
     apt-get "${apt_options[@]}" update
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Brings into place what building and testing need: pinned programs in .tools/bin, and Debian packages that are missing.
 # `tools.sh test` also brings the other clients that the tests use and the virtual machine.
-# `tools.sh vm` also brings the virtual machine, and for its clusters NFS and the image of BusyBox.
+# `tools.sh vm` also brings the virtual machine, and for its clusters a recent QEMU, NFS and the image of BusyBox.
 # `tools.sh bench` also brings keepalived, and upstream's programs as `tools.sh upstream` does.
 # `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
 # `tools.sh dist` also brings a C compiler and an emulator for the other architecture.
@@ -51,6 +51,7 @@ wireguard_go_suite=trixie # the first Debian whose wireguard-go has TUN offloads
 nextest_version=0.9.148
 deny_version=0.20.2
 ruff_version=0.17.8
+qemu_minimum=8.1
 rust_minimum=1.100
 node_minimum=26
 
@@ -322,6 +323,20 @@ nfs_programs() {
     cp -L "$all"/usr/lib/*/libwrap.so.0 "$scratch/nfs/lib"
     cp "$all"/etc/{netconfig,protocols,services} "$scratch/nfs/etc"
     mv "$scratch/nfs" .tools/nfs
+}
+
+# With several processors, QEMU before 8.1 can keep a stale translation of code that the guest's kernel has patched, and
+# the guest ends in a soft lockup. Debian 12 has 7.2, so its backport is unpacked. It uses the installed firmware.
+recent_qemu() {
+    [ ! -x .tools/qemu/qemu-system-x86_64 ] || return 0
+    local version apt=$PWD/$scratch/qemu-apt
+    version=$(qemu-system-x86_64 --version | awk 'NR == 1 { print $4 }')
+    [ "$(printf '%s\n' "$qemu_minimum" "$version" | sort -V | head -1)" != "$qemu_minimum" ] || return 0
+    say "downloading QEMU from Debian's backports"
+    (private_apt "$apt" bookworm-backports && cd "$apt" && apt-get "${apt_options[@]}" download qemu-system-x86) ||
+        die "could not download QEMU: install version $qemu_minimum or newer"
+    dpkg-deb -x "$apt"/qemu-system-x86_*.deb "$apt/unpacked"
+    install -D -t .tools/qemu "$apt/unpacked/usr/bin/qemu-system-x86_64"
 }
 
 # For the virtual machine: unpacked, not installed, for its service would load profiles into this machine's kernel.
@@ -712,7 +727,7 @@ test | vm)
     debian_kernel
     apparmor_parser
     port_mapper
-    [ "$1" != vm ] || { nfs_programs; reference_tunnel; python3 scripts/images.py busybox; }
+    [ "$1" != vm ] || { recent_qemu; nfs_programs; reference_tunnel; python3 scripts/images.py busybox; }
     ;;
 bench | upstream)
     python3 scripts/images.py busybox

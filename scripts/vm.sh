@@ -16,7 +16,7 @@ modules=(wireguard veth bridge br_netfilter tun nf_tables nf_conntrack nf_conntr
 programs=(sh mount modprobe ip ping nft sysctl wg busybox crun runc)
 # The initial file system may take half of the memory, and holds test programs with debug information.
 target=vm memory=2048
-# With two emulated processors the kernel can end in a soft lockup. Only whole clusters need their speed.
+# Only whole clusters need the speed of two processors, and those need a recent QEMU: see recent_qemu in tools.sh.
 processors=1
 if [ "${1:-}" = --containers ]; then
     shift
@@ -33,6 +33,7 @@ elif [ "${1:-}" = --clusters ]; then
     # Otherwise the cause of a failure shows only after the last test.
     set -- --nocapture "$@"
     target=e2e memory=4096 processors=2 patience=7200
+    PATH=$PWD/.tools/qemu:$PATH
     programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
     # For servers behind NAT, laptops and VPN providers.
     programs+=(bash date dig dirname head readlink realpath sed sort stat tee timeout unshare wc wg-quick zbarimg)
@@ -116,7 +117,8 @@ tsc=$(awk '/^bogomips/ { printf "tsc_early_khz=%d", $3 * 500; exit }' /proc/cpui
 # QEMU translates code anew at each address that it is loaded to. With `norandmaps`, containers start three times as fast.
 # Without `tsc=reliable`, a kernel on two processors asks an emulated device for each reading of the clock.
 # With ERMS it clears pages byte by byte, and with `init_on_alloc` it clears more of them.
-timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off,erms=off -smp "$processors" -m "$memory" \
+# FSRM goes with ERMS, because Linux 6.1 hangs at boot on a processor that has only FSRM.
+timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off,erms=off,fsrm=off -smp "$processors" -m "$memory" \
     -nodefaults -no-reboot -display none -serial stdio -serial "file:$scratch/said" \
     -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
     -append "console=ttyS0 quiet no_timer_check tsc=reliable $tsc norandmaps init_on_alloc=0 mitigations=off loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?

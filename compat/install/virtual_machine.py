@@ -30,7 +30,7 @@ until /busybox mount -t ext4 /dev/vda /root; do /busybox sleep 1; done
 exec /busybox switch_root /root /sbin/init
 """
 # qemu's program and options, and the console. Five levels of page tables and `rep movsb` are slow to emulate.
-X86_64 = "qemu-system-x86_64 -cpu max,la57=off,erms=off -device isa-serial,index=1,chardev=shell", "ttyS0"
+X86_64 = "qemu-system-x86_64 -cpu max,la57=off,erms=off,fsrm=off -device isa-serial,index=1,chardev=shell", "ttyS0"
 # The processor of a Raspberry Pi 5.
 ARM64 = "qemu-system-aarch64 -machine virt -cpu cortex-a76 -device pci-serial-2x,chardev2=shell", "ttyAMA0"
 # With norandmaps, qemu translates a program once instead of at every start.
