@@ -19,8 +19,8 @@ const LASTING: [&str; 6] =
 const MAX_OUTAGE: SignedDuration = SignedDuration::from_hours(24);
 const RETRY: &str =
     "correct that cause; the backup is retried automatically, or run `litek8s backup run` to retry it now";
-const RESTIC_SETTINGS: &str =
-    "For restic, set RESTIC_REPOSITORY and RESTIC_PASSWORD to the values in the recovery file";
+const RESTIC_SETTINGS: &str = "Give restic the repository, the password and any storage credentials from the \
+     recovery file. If the repository is a directory, run restic on the node that has it";
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let listed = |claim| {
