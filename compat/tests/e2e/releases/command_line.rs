@@ -1,10 +1,18 @@
-//! Every subcommand, flag and variable of a release is still understood. Nothing but `--help` is ever run.
+//! Every subcommand, flag and variable of a release is still understood, unless the changelog gives its replacement.
+//! Nothing but `--help` is ever run.
 
 use std::collections::HashMap;
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 use litek8s_compat::litek8s;
+
+/// A subcommand or flag on each line, which later releases have removed.
+const REMOVED: &str = include_str!("../../../releases/removed.txt");
+
+fn removed() -> impl Iterator<Item = &'static str> {
+    REMOVED.lines().filter(|line| !line.starts_with('#'))
+}
 
 /// The help texts of the binary under test, by subcommand.
 #[derive(Default)]
@@ -54,11 +62,19 @@ fn every_subcommand_flag_and_variable_of_a_release_is_understood() -> Result<()>
     for release in super::releases()? {
         let mut gone = Vec::new();
         for line in std::fs::read_to_string(release.join("cli.txt"))?.lines() {
-            if !help.understands(line)? {
+            let is_removed = removed().any(|item| format!("{line} ").starts_with(&format!("{item} ")));
+            if !is_removed && !help.understands(line)? {
                 gone.push(line.to_owned());
             }
         }
         ensure!(gone.is_empty(), "{} had these:\n{}", release.display(), gone.join("\n"));
+    }
+    let changelog = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../CHANGELOG.md"))?;
+    for item in removed() {
+        ensure!(!help.understands(item)?, "`{item}` is still understood: take it out of removed.txt");
+        let name = item.trim_end_matches(" VALUE");
+        let name = name.find(" --").map_or(name, |flag| &name[flag + 1..]);
+        ensure!(changelog.contains(name), "the changelog does not say what replaces `{name}`");
     }
     for never in [
         "litek8s kettle",
