@@ -2,7 +2,7 @@
 name: litek8s
 
 x-node: &node
-  image: ${LITEK8S_IMAGE:-localhost/litek8s-node:0.4.0}
+  image: ${LITEK8S_IMAGE:-localhost/litek8s-node:0.5.0}
   # A node creates containers, networks and mounts of its own.
   privileged: true
   restart: unless-stopped
