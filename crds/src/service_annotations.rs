@@ -1,6 +1,7 @@
 //! The annotations by which a Service of type LoadBalancer asks for addresses, a pool and sharing: ours, MetalLB's and
-//! kube-vip's. They count only on a Service whose load balancer is the VIP controller, which the caller has to know.
+//! kube-vip's. They count only on a Service whose [load balancer](crate::load_balancer) is one of ours.
 
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::names;
@@ -21,4 +22,26 @@ pub fn first<'a>(metadata: &'a ObjectMeta, keys: &[&'static str]) -> Option<(&'s
     let annotations = metadata.annotations.as_ref()?;
     let mut set = keys.iter().filter_map(|&key| Some((key, annotations.get(key)?.trim())));
     set.find(|(_, value)| !value.is_empty())
+}
+
+/// The addresses that a Service asks its load balancer for, in its own spelling.
+pub fn requested_addresses(service: &Service) -> Vec<&str> {
+    let has_own = first(&service.metadata, &[names::ANNOTATION_ADDRESSES]).is_some();
+    match first(&service.metadata, FOREIGN_ADDRESSES) {
+        Some((_, text)) if !has_own => split(text).collect(),
+        Some(_) | None => own_addresses(service),
+    }
+}
+
+/// The same without the annotations of other implementations.
+pub fn own_addresses(service: &Service) -> Vec<&str> {
+    let annotation = first(&service.metadata, &[names::ANNOTATION_ADDRESSES]).map(|(_, text)| text);
+    let field = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref());
+    annotation.into_iter().chain(field).flat_map(split).collect()
+}
+
+/// Splits at what people put between addresses: commas, semicolons, white space, and the marks of a JSON list.
+fn split(text: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |c: char| c.is_whitespace() || matches!(c, ',' | ';' | '[' | ']' | '"' | '\'');
+    text.split(is_separator).filter(|part| !part.is_empty())
 }

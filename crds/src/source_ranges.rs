@@ -19,7 +19,7 @@ pub fn source_ranges(service: &Service) -> Option<Vec<&str>> {
 }
 
 /// Annotation of the Service `default/kubernetes`: the networks, separated by commas, that reach all cluster IPs besides
-/// nodes, pods and peers. It is empty in a new cluster. Without it, as in a cluster of 0.2.0, every network does.
+/// nodes, pods and peers. If it is empty or missing, no other network does.
 pub const ANNOTATION_CLUSTER_IP_SOURCES: &str = "litek8s.dev/cluster-ip-source-ranges";
 
 /// The entries of a value of [`ANNOTATION_CLUSTER_IP_SOURCES`]. One that is no network is returned as it is written.
