@@ -1,5 +1,6 @@
 //! A VipNetwork with only a pool, on nodes that are attached to its LAN in different ways: a device that has an address of
-//! the pool, a router that is replaced, and an IPv6 prefix that changes.
+//! the pool, a router that is replaced, and an IPv6 prefix that changes. The nodes' best default route leads to another
+//! network, and the client is behind a router that drops the replies which take it.
 
 use std::process::Command;
 
@@ -16,15 +17,19 @@ const NODES: [(&str, &str, &str, &str); 3] = [
     ("node-2", "192.0.2.2", "2001:db8:192::2", "br0"),
     ("node-3", "192.0.2.3", "2001:db8:192::3", "eth1"),
 ];
-/// The second node is on the LAN through a bridge, and the third by cable and by Wi-Fi.
+/// The first node has a strict reverse path filter. The second is on the LAN through a bridge, and the third by cable and
+/// by Wi-Fi.
 const CABLING: [&str; 3] = [
-    "ip address add 203.0.113.1/24 dev eth1; ip route add default via 203.0.113.254 metric 100",
+    "ip address add 203.0.113.1/24 dev eth1; ip route add default via 203.0.113.254 metric 100
+     sysctl -qw net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth1.rp_filter=1",
     "ip link add br0 up type bridge; ip link set eth1 master br0
      ip address add 203.0.113.2/24 dev br0; ip route add default via 203.0.113.254 metric 100",
     "ip link add a-wlan link eth1 up type macvlan
      ip address add 203.0.113.3/24 dev eth1; ip route add default via 203.0.113.254 dev eth1 metric 100
      ip address add 203.0.113.33/24 dev a-wlan metric 600; ip route add default via 203.0.113.254 dev a-wlan metric 600",
 ];
+const STRICT_ROUTER: &str = r#"table inet strict { chain arrivals { type filter hook prerouting priority 0
+    iifname "eth0" ip saddr 203.0.113.0/24 drop; iifname "eth0" ip6 saddr 2001:db8:a::/47 drop; }; }"#;
 const PHONE: &str = "203.0.113.50";
 const VIP: &str = "203.0.113.51";
 /// Advertises the router and the /64 in its first argument once a second.
@@ -48,12 +53,13 @@ async fn a_pool_is_all_that_a_network_needs() -> Result<()> {
         responders.push(cluster.responder(&node, 80)?);
     }
     cluster.run(&Member::Outside, &["ip", "address", "add", &format!("{PHONE}/32"), "dev", "eth1"])?;
+    cluster.run(&Member::Outside, &["nft", STRICT_ROUTER])?;
 
     cluster.kubectl.apply(&list(&short_form("lan", &json!({"pool": ["203.0.114.50"]}))))?;
     let no_link =
         "False NoLink: no node has found the network (node-1: it is on 192.0.2.0/24 and 203.0.113.0/24, not";
     cluster.api().await_condition(&["vipnetwork/lan"], "Ready", no_link)?;
-    let spec = json!({"pool": [format!("{PHONE}-203.0.113.59")], "sourceCIDRs": ["0.0.0.0/0"]});
+    let spec = json!({"pool": [format!("{PHONE}-203.0.113.59")]});
     cluster.kubectl.apply(&list(&short_form("lan", &spec)))?;
     let attached = "{.status.detected.gatewayIP} {.status.detected.nodes[*].attached} {.status.detected.nodes[*].interface}";
     cluster.api().await_value(&["vipnetwork/lan"], attached, "203.0.113.254 true true true eth1 br0 eth1")?;
@@ -114,7 +120,7 @@ fn vips_follow_the_advertised_prefix(cluster: &Cluster) -> Result<()> {
         cluster.run(&Member::Outside, &["ip", "route", "add", &format!("{prefix}/64"), "dev", "eth1"])?;
         cluster.start(&Member::Outside, &["python3", "-c", ADVERTISE, prefix])
     };
-    let mut objects = Vec::from(short_form("six", &json!({"pool": ["::50-::59"], "sourceCIDRs": ["::/0"]})));
+    let mut objects = Vec::from(short_form("six", &json!({"pool": ["::50-::59"]})));
     let (node, _, address, _) = NODES[1];
     for name in ["pooled", "fixed"] {
         let mut service = classed(name);

@@ -158,7 +158,8 @@ fn place(desired: &mut Desired, facts: &Facts, vip: &Vip, networks: &VipNetworks
     let source = vip.address();
     let key = |destination| RouteKey { table: vip.table, destination, metric: family.route_metric() };
     if let Some(gateway) = vip.gateway {
-        for destination in networks.routes.iter().copied().chain([connected(facts, vip)]) {
+        let everywhere = vip.detected.then(|| family.everywhere());
+        for destination in networks.routes.iter().copied().chain([connected(facts, vip)]).chain(everywhere) {
             let route = Route::Via { gateway, interface: vip.interface.clone(), source };
             desired.routes.insert(key(destination), route);
         }

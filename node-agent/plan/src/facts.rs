@@ -100,6 +100,10 @@ pub struct Vip {
     pub gateway: Option<IpAddr>,
     /// The client networks beyond the router that use this VIP.
     pub source_cidrs: Vec<IpNet>,
+    /// Whether its network is detected. Every request that the router delivers is then answered through the router,
+    /// whatever `source_cidrs` says. The VIP's table has the route for that, and the caller marks those replies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub detected: bool,
     /// The packet mark, within the mask.
     pub mark: u32,
     /// The number of the VIP's route table.
@@ -147,6 +151,13 @@ impl Vip {
         interface.rp_filter == 1
             && self.family() == Family::V4
             && self.source_cidrs.iter().any(|source| !self.virtual_cidr.contains(source))
+    }
+
+    /// Whether a strict reverse path filter on `interface` should look into the VIP's table. That is so for a detected
+    /// network too, although the node's own routes usually suffice there.
+    pub fn uses_src_valid_mark(&self, interface: &Interface) -> bool {
+        self.needs_src_valid_mark(interface)
+            || (self.detected && interface.rp_filter == 1 && self.family() == Family::V4)
     }
 
     /// The pods that leave with this VIP as their source.

@@ -155,7 +155,7 @@ impl Placements {
             let nodes = std::iter::once(&placement.spec.node).chain(successors);
             let nodes = nodes.map(|name| OtherNode { name: name.clone(), addresses: addresses_of(name) });
             Candidate {
-                vip: vips::with_own_gateway(vip, network),
+                vip: vips::on_network(vip, network),
                 advertisement: bgp.map(|bgp| Advertisement::new(placement, bgp, rank)),
                 failover_timeout: network.map(VipNetworkSpec::failover_timeout).unwrap_or_default(),
                 uid: placement.metadata.uid.clone().unwrap_or_default(),

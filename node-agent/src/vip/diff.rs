@@ -179,7 +179,7 @@ async fn routers(
     vips: impl Iterator<Item = &Vip>,
     observed: &Observed,
 ) -> anyhow::Result<RouterStates> {
-    let routed = vips.filter(|vip| vip.is_routed());
+    let routed = vips.filter(|vip| vip.is_routed() || vip.detected);
     let links: BTreeMap<IpAddr, String> =
         routed.filter_map(|vip| Some((vip.gateway?, vip.interface.clone()))).collect();
     let macs = kernel.hardware_addresses(&links).await.context("find the routers")?;

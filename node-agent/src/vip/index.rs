@@ -168,7 +168,7 @@ impl Index {
     pub(crate) fn exclusive_vip(&self, address: IpAddr, interface: String) -> Option<Vip> {
         let placement = self.placements.of_vip(address)?;
         let network = self.spec(&placement.spec.network);
-        let vip = vips::with_own_gateway(vips::read(placement).ok()?, network);
+        let vip = vips::on_network(vips::read(placement).ok()?, network);
         let bgp = network.and_then(|network| network.bgp.as_ref()).filter(|_| vip.is_routed());
         (!bgp.is_some_and(|bgp| bgp.is_anycast(vip.egress))).then_some(Vip { interface, ..vip })
     }
@@ -439,7 +439,7 @@ impl Index {
         for (key, address) in self.addresses() {
             let network = &address.spec.network;
             let read = if self.networks.as_ref().is_some_and(|networks| networks.contains_key(network)) {
-                vips::read(address).map(|vip| vips::with_own_gateway(vip, self.spec(network)))
+                vips::read(address).map(|vip| vips::on_network(vip, self.spec(network)))
             } else {
                 Err(("NetworkMissing", format!("there is no VipNetwork {network}")))
             };

@@ -204,7 +204,7 @@ fn src_valid_mark_links(facts: &Facts, inputs: &Inputs<'_>) -> BTreeSet<String> 
     let vips = || facts.vips.iter().chain(inputs.draining.iter().copied());
     let is_for_vips = |name: &str, link: &Interface| {
         routed.iter().any(|network| networks.get(network) == Some(&name))
-            || vips().any(|vip| vip.interface == name && vip.needs_src_valid_mark(link))
+            || vips().any(|vip| vip.interface == name && vip.uses_src_valid_mark(link))
     };
     let is_outside = |own: &IpNet| {
         let pods = gateways.nodes.values().flat_map(|node| &node.pod_networks);

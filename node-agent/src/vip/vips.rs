@@ -69,6 +69,7 @@ pub(crate) fn read(address: &VipAddress) -> Result<Vip, Unusable> {
         virtual_cidr,
         gateway: Some(gateway),
         source_cidrs: source_cidrs?,
+        detected: false,
         mark: spec.firewall_mark,
         table: spec.route_table,
         priority: spec.routing_priority,
@@ -84,10 +85,12 @@ pub(crate) fn network_on(network: &ObservedNetwork, node: &str) -> VipNetworkSpe
     spec
 }
 
-/// Gives a routed VIP the gateway from [`network_on`]. That of its VipAddress may be on another node's link.
-pub(crate) fn with_own_gateway(vip: Vip, network: Option<&VipNetworkSpec>) -> Vip {
+/// Completes a VIP from the result of [`network_on`]. A routed VIP gets its gateway from there, because that of its
+/// VipAddress may be on another node's link.
+pub(crate) fn on_network(vip: Vip, network: Option<&VipNetworkSpec>) -> Vip {
     let own = network.filter(|_| vip.is_routed()).and_then(|network| network.gateway_ip.parse().ok());
-    Vip { gateway: own.or(vip.gateway), ..vip }
+    let detected = network.is_some_and(VipNetworkSpec::needs_detection);
+    Vip { gateway: own.or(vip.gateway), detected, ..vip }
 }
 
 /// Parses a hardware address as `ip link` writes it.

@@ -99,6 +99,7 @@ pub(crate) fn vip(number: u32, sources: &[&str]) -> Vip {
         interface: "eth1".into(),
         virtual_cidr: format!("203.0.113.{last}/24").parse().unwrap(),
         gateway: Some("203.0.113.254".parse().unwrap()),
+        detected: false,
         source_cidrs: sources.iter().map(|source| source.parse().unwrap()).collect(),
         mark: number,
         table: 20000 + number,
@@ -114,6 +115,7 @@ pub(crate) fn long_vip(number: u32, sources: &[&str]) -> Vip {
     Vip {
         virtual_cidr: format!("2001:db8:113::{last}/64").parse().unwrap(),
         gateway: "2001:db8:113::254".parse().ok(),
+        detected: false,
         source_cidrs: sources.iter().map(|source| source.parse().unwrap()).collect(),
         ..vip(number, &[])
     }

@@ -12,6 +12,7 @@ pub(crate) fn golden_facts() -> Facts {
         interface: "eth1".into(),
         virtual_cidr: address.parse().unwrap(),
         gateway: Some("203.0.113.254".parse().unwrap()),
+        detected: false,
         source_cidrs: sources.iter().map(|source| source.parse().unwrap()).collect(),
         mark: index,
         table: 20000 + index,

@@ -139,6 +139,7 @@ mod tests {
             interface: "eth1".into(),
             virtual_cidr: "203.0.113.10/24".parse().unwrap(),
             gateway: "203.0.113.254".parse().ok(),
+            detected: false,
             source_cidrs: sources.iter().map(|&number| NETWORKS[number].parse().unwrap()).collect(),
             mark: 1,
             table: 20_001,

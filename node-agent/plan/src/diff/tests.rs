@@ -138,6 +138,7 @@ fn vip() -> impl Strategy<Value = Vip> {
             interface: format!("eth{net}"),
             virtual_cidr: IpNet::new(on_network(six, net, host), if six { 64 } else { 24 }).unwrap(),
             gateway: Some(on_network(six, net, 254)),
+            detected: false,
             source_cidrs: sources
                 .iter()
                 .map(|(four, long)| if six { long } else { four }.parse().unwrap())

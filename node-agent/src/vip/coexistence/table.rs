@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | meets a strict `rp_filter` | the VIP's mark while it is routed | only the VIP's table leads back to the client |
 //! | comes out of a VPN | replies without a mark | the VIP's router does not know the client |
+//! | comes from the router of a detected network | replies with the VIP's mark | the node's own routes may lead elsewhere |
 //! | skips the router of a routed VIP | replies that do so too | a stateful router must see both directions or none |
 //! | is delivered to the node | no mark | IPVS would send it on to a pod with that mark |
 //! | is the node's own, and translated to a pod | no mark | under a strict filter its source may be another VIP, as a reply's is |
@@ -21,9 +22,13 @@ use crate::probe_results::RouterStates;
 pub(crate) const TABLE: &str = "netwrangler-coexistence";
 /// The bit of a packet's mark that sends it straight to its neighbour.
 pub(super) const DIRECT: u32 = 0x800;
-/// The bits of the conntrack mark that tell how the other end's packets arrive.
+/// The bits of the conntrack mark that tell how the other end's packets arrive, and their values.
+const ARRIVAL: u32 = 0x0600_0000;
 const FROM_NEIGHBOUR: u32 = 0x0200_0000;
 const FROM_VPN: u32 = 0x0400_0000;
+const FROM_ROUTER: u32 = 0x0600_0000;
+/// The chain that marks the packets of connections that came from the router.
+const TO_ROUTER: &str = "to-router";
 
 /// After Tailscale has restored its marks (-150), before destination NAT.
 const ARRIVAL_PRIORITY: i32 = -125;
@@ -43,11 +48,20 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
     let mut table = Table::new(TABLE);
     let unmark = || Statement::SetMark { mask: facts.mask, value: 0 };
     let (mut arrivals, mut leaving, cluster) = (Vec::new(), Vec::new(), facts.cluster());
+    let has_detected = vips.iter().any(|(vip, _)| vip.detected);
+    let mut to_router = Vec::new();
     for family in Family::ALL {
         let mut chains = Set::verdict_map([Field::Address(family)]);
+        let mut marks = chains.clone();
         for &(vip, mark) in vips.iter().filter(|(vip, _)| vip.family() == family) {
             let mut rules = [from_vpns(facts, vip), from_neighbours(facts, vip, routers)].concat();
             rules.extend(for_strict_filter(&mut table, facts, vip, mark));
+            if vip.detected {
+                rules.extend(from_router(facts, vip, mark, routers));
+                let (chain, set_mark) = (format!("mark-{mark:08x}"), Statement::SetMark { mask: facts.mask, value: mark });
+                table.chains.insert(chain.clone(), Chain::regular([Rule::always(set_mark)]));
+                marks.put([Datum::from(vip.address())], Verdict::Goto(chain));
+            }
             if !rules.is_empty() {
                 let chain = format!("to-{mark:08x}");
                 table.chains.insert(chain.clone(), Chain::regular(rules));
@@ -57,7 +71,14 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
         let version = if family == Family::V4 { 4 } else { 6 };
         let [map, inside] = ["vips", "cluster-networks"].map(|stem| format!("{stem}-ipv{version}"));
         arrivals.push(Rule::always(Statement::VerdictMap(vec![Selector::Destination(family)], map.clone())));
-        leaving.push(Rule::new([Match::member([Selector::Destination(family)], &inside)], [unmark()]));
+        let is_inside = Match::member([Selector::Destination(family)], &inside);
+        leaving.push(Rule::new([is_inside.clone()], [unmark()]));
+        if has_detected {
+            let name = format!("marks-ipv{version}");
+            let lookup = Statement::VerdictMap(vec![Selector::OriginalDestination(family)], name.clone());
+            to_router.push(Rule::new([!is_inside], [lookup]));
+            table.sets.insert(name, marks);
+        }
         table.sets.extend([(map, chains), (inside, network_set(family, &cluster))]);
     }
     let has_direct = vips.iter().any(|(vip, _)| has_direct_clients(facts, vip));
@@ -68,10 +89,14 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
     if table.chains.is_empty() && !has_direct && !has_ipvs && !has_strict {
         return None;
     }
-    let mut replies = vec![Rule::new([has_bit(FROM_VPN)], [unmark()])];
+    let mut replies = vec![Rule::new([arrived(FROM_VPN)], [unmark()])];
+    if has_detected {
+        table.chains.insert(TO_ROUTER.to_owned(), Chain::regular(to_router));
+        replies.push(Rule::new([arrived(FROM_ROUTER)], [Verdict::Jump(TO_ROUTER.to_owned()).into()]));
+    }
     if has_direct {
         let direct =
-            |value| Rule::new([has_bit(FROM_NEIGHBOUR)], [Statement::SetMark { mask: DIRECT, value }]);
+            |value| Rule::new([arrived(FROM_NEIGHBOUR)], [Statement::SetMark { mask: DIRECT, value }]);
         replies.push(direct(DIRECT));
         leaving.push(direct(0));
     }
@@ -92,7 +117,7 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
 fn from_vpns(facts: &Facts, vip: &Vip) -> Vec<Rule> {
     let is_vpn = |name: &&String| name.starts_with("tailscale") || facts.tunnels.contains_key(*name);
     let vpns = facts.interfaces.keys().filter(is_vpn).filter(|name| **name != vip.interface);
-    let remember = || [Statement::SetCtMark { mask: FROM_VPN, value: FROM_VPN }];
+    let remember = || [Statement::SetCtMark { mask: ARRIVAL, value: FROM_VPN }];
     vpns.filter(|_| !vip.source_cidrs.is_empty())
         .map(|name| Rule::new([Match::input(name), Test::CtState(CtState::NEW).into()], remember()))
         .collect()
@@ -100,21 +125,38 @@ fn from_vpns(facts: &Facts, vip: &Vip) -> Vec<Rule> {
 
 /// Every packet counts, because a redirect takes effect in the middle of a connection.
 fn from_neighbours(facts: &Facts, vip: &Vip, routers: &RouterStates) -> Vec<Rule> {
-    let router =
-        routers.iter().find(|(one, _)| one.interface == vip.interface && Some(one.address) == vip.gateway);
-    let Some(mac) = router.and_then(|(_, state)| state.mac()).filter(|_| has_direct_clients(facts, vip))
-    else {
+    let Some(is_router) = is_router(vip, routers).filter(|_| has_direct_clients(facts, vip)) else {
         return Vec::new();
     };
     let remember = |sender: Match, value| {
         let is_no_error = Test::CtState(CtState::NEW | CtState::ESTABLISHED).into();
         Rule::new(
             [Match::input(&vip.interface), is_no_error, sender],
-            [Statement::SetCtMark { mask: FROM_NEIGHBOUR, value }],
+            [Statement::SetCtMark { mask: ARRIVAL, value }],
         )
     };
-    let is_router = Match::is(Selector::HardwareSource, Datum::Hardware(mac));
     vec![remember(is_router.clone(), 0), remember(!is_router, FROM_NEIGHBOUR)]
+}
+
+/// The router's frames count on any interface, because it may have learnt the hardware address of the node's Wi-Fi. A
+/// request that another router has delivered is answered by the node's own routes, which may know that router.
+fn from_router(facts: &Facts, vip: &Vip, mark: u32, routers: &RouterStates) -> Vec<Rule> {
+    let Some(is_router) = is_router(vip, routers) else { return Vec::new() };
+    let is_new = Test::CtState(CtState::NEW).into();
+    let remember = Statement::SetCtMark { mask: ARRIVAL, value: FROM_ROUTER };
+    let mut rules = vec![Rule::new([is_new, is_router.clone()], [remember])];
+    if facts.interfaces.get(&vip.interface).is_some_and(|link| vip.uses_src_valid_mark(link)) {
+        let sent = [Match::input(&vip.interface), is_router];
+        rules.push(Rule::new(sent, [Statement::SetMark { mask: facts.mask, value: mark }]));
+    }
+    rules
+}
+
+/// Matches the frames of the VIP's router, once that has answered a probe.
+fn is_router(vip: &Vip, routers: &RouterStates) -> Option<Match> {
+    let (_, state) =
+        routers.iter().find(|(one, _)| one.interface == vip.interface && Some(one.address) == vip.gateway)?;
+    Some(Match::is(Selector::HardwareSource, Datum::Hardware(state.mac()?)))
 }
 
 /// Other sources than the VIP's clients are still checked against the node's own routes.
@@ -130,8 +172,8 @@ fn for_strict_filter(table: &mut Table, facts: &Facts, vip: &Vip, mark: u32) -> 
     Some(Rule::new(matches, [Statement::SetMark { mask: facts.mask, value: mark }]))
 }
 
-fn has_bit(bit: u32) -> Match {
-    Match::is(Selector::CtMark(bit), Datum::Mark(bit))
+fn arrived(way: u32) -> Match {
+    Match::is(Selector::CtMark(ARRIVAL), Datum::Mark(way))
 }
 
 fn network_set(family: Family, networks: &[IpNet]) -> Set {

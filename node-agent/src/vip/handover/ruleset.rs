@@ -60,6 +60,7 @@ struct ReturnPath<'a> {
     on_link: IpNet,
     gateway: Option<IpAddr>,
     routed: Vec<IpNet>,
+    detected: bool,
 }
 
 impl<'a> ReturnPath<'a> {
@@ -73,6 +74,7 @@ impl<'a> ReturnPath<'a> {
             on_link: vip.on_link(interface),
             gateway: vip.gateway,
             routed,
+            detected: vip.detected,
         }
     }
 
@@ -191,9 +193,9 @@ fn add_routes(
     routes.extend(inside.map(|network| (key(table, network), PolicyRoute::Throw)));
     if let Some(gateway) = path.gateway {
         let via = PolicyRoute::Via(gateway, path.interface.to_owned());
-        routes.extend(
-            path.routed.iter().chain([&path.connected]).map(|network| (key(table, *network), via.clone())),
-        );
+        let everywhere = path.detected.then(|| path.family().everywhere());
+        let networks = path.routed.iter().copied().chain([path.connected]).chain(everywhere);
+        routes.extend(networks.map(|network| (key(table, network), via.clone())));
     }
     routes.insert(key(table, path.on_link), link.clone());
     if path.family() == Family::V4 {
