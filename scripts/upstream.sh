@@ -5,6 +5,7 @@
 #   upstream.sh vm                    only compat/upstream/matrix_in_vm.py, with a release build (or LITEK8S_BIN); needs root
 #   upstream.sh node                  only compat/upstream/node.py, which needs root
 #   upstream.sh oidc                  only compat/upstream/oidc.py
+#   upstream.sh cel                   only compat/upstream/cel_costs.py
 #   upstream.sh hardening             only compat/upstream/hardening.py
 #   upstream.sh operators [FILE...]   only compat/upstream/operators, also with the objects of these files
 #   upstream.sh add-ons               only compat/upstream/own_add_ons.py, which needs root
@@ -13,9 +14,9 @@ cd "$(dirname "$0")/.."
 . scripts/say.sh
 export PATH="$PWD/.tools/bin:$PATH:/usr/sbin:/sbin" PYTHONPATH="$PWD/compat" PYTHONDONTWRITEBYTECODE=1
 part=${1:-all}
-[[ $part =~ ^(all|api|chart|vm|node|oidc|hardening|operators|add-ons)$ ]] || die "usage: upstream.sh [api|chart|vm|node|oidc|hardening|operators|add-ons [ARGUMENT...]]"
+[[ $part =~ ^(all|api|chart|vm|node|oidc|cel|hardening|operators|add-ons)$ ]] || die "usage: upstream.sh [api|chart|vm|node|oidc|cel|hardening|operators|add-ons [ARGUMENT...]]"
 [ $# = 0 ] || shift
-[[ $part =~ ^(api|oidc|hardening|operators)$ ]] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
+[[ $part =~ ^(api|oidc|cel|hardening|operators)$ ]] || [ "$(id -u)" = 0 ] || die "the clusters are made of namespaces: run this as root"
 
 scripts/tools.sh upstream
 for program in upstream/bin/{etcd,kube-apiserver,kube-controller-manager,kube-scheduler} kubelet/bin/{kubelet,kube-proxy}; do
@@ -35,11 +36,13 @@ api=(python3 compat/upstream/differential.py "$LITEK8S_BIN" .tools/upstream/bin)
 chart=(python3 compat/upstream/chart.py "$LITEK8S_BIN")
 node=(python3 compat/upstream/node.py "$LITEK8S_BIN")
 oidc=(python3 compat/upstream/oidc.py "$LITEK8S_BIN" .tools/upstream/bin)
+cel=(python3 compat/upstream/cel_costs.py "$LITEK8S_BIN" .tools/upstream/bin)
 hardening=(python3 compat/upstream/hardening.py "$LITEK8S_BIN" .tools/upstream/bin)
 operators=(env "PYTHONPATH=$PYTHONPATH:$PWD/compat/upstream" python3 -m operators "$LITEK8S_BIN" .tools/upstream/bin)
 add_ons=(python3 compat/upstream/own_add_ons.py "$LITEK8S_BIN")
 [ "$part" != operators ] || exec "${operators[@]}" "$@"
 [ "$part" != add-ons ] || exec "${add_ons[@]}"
+[ "$part" != cel ] || exec "${cel[@]}"
 [ "$part" != hardening ] || exec "${hardening[@]}"
 [ "$part" != oidc ] || exec "${oidc[@]}"
 [ "$part" != node ] || exec "${node[@]}" "$@"
@@ -59,6 +62,7 @@ failed=()
 replacing=$!
 "${operators[@]}" 2>&1 | tee "$logs/operators" || failed+=(operators)
 "${oidc[@]}" 2>&1 | tee "$logs/oidc" || failed+=(oidc)
+"${cel[@]}" 2>&1 | tee "$logs/cel" || failed+=(cel)
 "${hardening[@]}" 2>&1 | tee "$logs/hardening" || failed+=(hardening)
 wait "$comparison" || failed+=(api)
 wait "$replacing" || failed+=(add-ons)

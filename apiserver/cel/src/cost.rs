@@ -7,6 +7,7 @@ mod functions;
 mod kind;
 mod place;
 mod size;
+mod table;
 
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::schema::{Schema, Type};

@@ -1,150 +1,16 @@
-//! The cost of functions and operators, and the type and size of their results, as a table with one row per function.
+//! The cost of functions and operators, and the type and size of their results.
 
 use std::rc::Rc;
 
 use super::estimate::{Estimator, Made, sum};
 use super::kind::{Kind, Ty};
 use super::size::{PATTERN, READING, Size, scaled};
-use crate::macros::{INSERT, SORT_BY};
-
-/// The type of a function's result.
-#[derive(Clone, Copy)]
-enum Returns {
-    A(Kind),
-    /// A list of strings.
-    Texts,
-    /// The element type of the target list.
-    Item,
-    /// The type of the target or, without one, of the first argument.
-    Same,
-    /// The type inside the target's optional.
-    Inner,
-    /// An optional of this kind.
-    Maybe(Kind),
-    /// An optional of the argument's type.
-    MaybeSame,
-}
-
-/// The cost of a function without that of its arguments.
-#[derive(Clone, Copy)]
-enum Cost {
-    /// 1, independent of the arguments.
-    One,
-    /// Reading the target, or without one the first argument. The result has the same size.
-    ReadAndKeep,
-    /// Reading the first argument this many times.
-    Read(f64),
-    /// Visiting each element of a list, or each character of a string.
-    Items,
-    /// A substring search.
-    Contains,
-    /// Matching a regular expression.
-    Matches,
-    Find,
-    Replace,
-    Split,
-    Join,
-    /// Comparing each element of one list with each of another, this many times.
-    Pairs(f64),
-    /// Comparing all elements of a list with each other.
-    Sort,
-    /// Comparing IP addresses or CIDRs; a string argument is parsed first.
-    Address(u64),
-}
-
-use Cost::{
+use super::table::Cost::{
     Address, Contains, Find, Items, Join, Matches, One, Pairs, Read, ReadAndKeep, Replace, Sort, Split,
 };
-use Returns::{A, Inner, Item, Maybe, MaybeSame, Same, Texts};
-
-/// The table, sorted by name. A function that is not listed costs 1 and returns a dynamic type.
-#[rustfmt::skip]
-static FUNCTIONS: [(&str, Returns, Cost); 84] = [
-    ("!_", A(Kind::Bool), One),
-    ("-_", Same, One),
-    (INSERT, Same, One),
-    ("@not_strictly_false", A(Kind::Bool), One),
-    ("_%_", Same, One),
-    ("_*_", Same, One),
-    ("_-_", Same, One),
-    ("_/_", Same, One),
-    ("add", A(Kind::Quick), One),
-    ("asApproximateFloat", A(Kind::Double), One),
-    ("asInteger", A(Kind::Int), One),
-    ("bool", A(Kind::Bool), One),
-    ("charAt", A(Kind::Text), One),
-    ("cidr", A(Kind::Address), Read(1.0)),
-    ("compareTo", A(Kind::Int), One),
-    ("contains", A(Kind::Bool), Contains),
-    ("containsCIDR", A(Kind::Bool), Address(7)),
-    ("containsIP", A(Kind::Bool), Address(4)),
-    ("double", A(Kind::Double), One),
-    ("duration", A(Kind::Duration), One),
-    ("endsWith", A(Kind::Bool), Read(1.0)),
-    ("family", A(Kind::Int), One),
-    ("find", A(Kind::Text), Find),
-    ("findAll", Texts, Find),
-    ("format.named", Maybe(Kind::Format), One),
-    ("getEscapedPath", A(Kind::Text), One),
-    ("getHost", A(Kind::Text), One),
-    ("getHostname", A(Kind::Text), One),
-    ("getPort", A(Kind::Text), One),
-    ("getScheme", A(Kind::Text), One),
-    ("hasValue", A(Kind::Bool), One),
-    ("indexOf", A(Kind::Int), Items),
-    ("int", A(Kind::Int), One),
-    ("ip.isCanonical", A(Kind::Bool), Read(2.0)),
-    ("isCIDR", A(Kind::Bool), Read(1.0)),
-    ("isGlobalUnicast", A(Kind::Bool), One),
-    ("isGreaterThan", A(Kind::Bool), One),
-    ("isIP", A(Kind::Bool), Read(1.0)),
-    ("isInteger", A(Kind::Bool), One),
-    ("isLessThan", A(Kind::Bool), One),
-    ("isLinkLocalMulticast", A(Kind::Bool), One),
-    ("isLinkLocalUnicast", A(Kind::Bool), One),
-    ("isLoopback", A(Kind::Bool), One),
-    ("isQuantity", A(Kind::Bool), Read(1.0)),
-    ("isSemver", A(Kind::Bool), Read(1.0)),
-    ("isSorted", A(Kind::Bool), Items),
-    ("isURL", A(Kind::Bool), One),
-    ("isUnspecified", A(Kind::Bool), One),
-    ("join", A(Kind::Text), Join),
-    ("jsonpatch.escapeKey", A(Kind::Text), ReadAndKeep),
-    ("lastIndexOf", A(Kind::Int), Items),
-    ("lowerAscii", A(Kind::Text), ReadAndKeep),
-    ("major", A(Kind::Int), One),
-    ("masked", A(Kind::Address), One),
-    ("matches", A(Kind::Bool), Matches),
-    ("max", Item, Items),
-    ("min", Item, Items),
-    ("minor", A(Kind::Int), One),
-    ("optional.none", Maybe(Kind::Dynamic), One),
-    ("optional.of", MaybeSame, One),
-    ("optional.ofNonZeroValue", MaybeSame, One),
-    ("or", Same, One),
-    ("orValue", Inner, One),
-    ("patch", A(Kind::Int), One),
-    ("prefixLength", A(Kind::Int), One),
-    ("quantity", A(Kind::Quick), Read(1.0)),
-    ("replace", A(Kind::Text), Replace),
-    ("semver", A(Kind::Quick), Read(1.0)),
-    ("sets.contains", A(Kind::Bool), Pairs(1.0)),
-    ("sets.equivalent", A(Kind::Bool), Pairs(2.0)),
-    ("sets.intersects", A(Kind::Bool), Pairs(1.0)),
-    ("sign", A(Kind::Int), One),
-    ("size", A(Kind::Int), One),
-    ("sort", Same, Sort),
-    ("split", Texts, Split),
-    ("startsWith", A(Kind::Bool), Read(1.0)),
-    ("sub", A(Kind::Quick), One),
-    ("substring", A(Kind::Text), ReadAndKeep),
-    ("sum", Item, Items),
-    ("timestamp", A(Kind::Time), One),
-    ("trim", A(Kind::Text), ReadAndKeep),
-    ("upperAscii", A(Kind::Text), ReadAndKeep),
-    ("url", A(Kind::Url), ReadAndKeep),
-    ("value", Inner, One),
-];
+use super::table::Returns::{A, Inner, Item, Maybe, MaybeItem, MaybeSame, Present, Query, Same, Texts};
+use super::table::{Cost, FUNCTIONS, Returns};
+use crate::macros::SORT_BY;
 
 /// The cost of creating a list, without its elements.
 const LIST: u64 = 11;
@@ -251,6 +117,9 @@ fn returned<'a>(returns: Returns, target: Option<&Made<'a>>, arguments: &[Made<'
         Inner => on().inner(),
         Maybe(kind) => Ty::Optional(Rc::new(Ty::Plain(kind))),
         MaybeSame => Ty::Optional(Rc::new(first())),
+        MaybeItem => Ty::Optional(Rc::new(on().item())),
+        Present => Ty::List(Rc::new(on().item().inner())),
+        Query => Ty::Map(Rc::new(Ty::Plain(Kind::Text)), Rc::new(returned(Texts, target, arguments))),
     }
 }
 

@@ -1,8 +1,15 @@
 //! Estimated costs compared with those that kube-apiserver 1.36 computed for the same rules, and the error messages.
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
 use litek8s_machinery::schema::{Schema, from_crd};
+use regex::Regex;
 use serde_json::{Value, json};
 
+use super::estimate::Estimator;
+use super::kind::Kind;
 use super::place::{Known, Place};
 use super::{Costs, times_inside};
 use crate::definition;
@@ -29,6 +36,64 @@ fn rules_cost_what_they_cost_at_kube_apiserver() {
         wrong.extend(costs(&set["schema"], set["rules"].as_object().unwrap()));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The interpreter cannot list its functions, so this asks it about every string literal in its source and in ours.
+fn functions_of_the_evaluator() -> BTreeSet<String> {
+    let arguments = ["metadata", "--offline", "--format-version=1", "--filter-platform=host-tuple"];
+    let output = Command::new(env!("CARGO")).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let packages = metadata["packages"].as_array().unwrap().iter();
+    let mut paths: Vec<PathBuf> = packages
+        .filter(|package| matches!(package["name"].as_str(), Some("cel" | "kube-cel" | "litek8s-cel")))
+        .map(|package| Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src"))
+        .collect();
+    assert_eq!(paths.len(), 3);
+    let (literal, mut names) = (Regex::new(r#""([a-z][\w.]*)""#).unwrap(), BTreeSet::new());
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else {
+            let source = std::fs::read_to_string(path).unwrap_or_default();
+            names.extend(literal.captures_iter(&source).map(|found| found[1].to_owned()));
+        }
+    }
+    names.retain(|name| crate::functions::exists(name));
+    names
+}
+
+#[test]
+fn the_result_of_every_function_has_a_type() {
+    let mut names = functions_of_the_evaluator();
+    assert!(["getSeconds", "math.abs", "unwrapOpt"].iter().all(|name| names.contains(*name)), "{names:?}");
+    // Only admission policies have an authorizer, and their cost is not estimated.
+    names.retain(|name| name != "dyn" && !crate::authorizer::FUNCTIONS.contains(&name.as_str()));
+    let known = Known::default();
+    let is_typed = |call: &str| {
+        let expression = crate::program::parse(call).unwrap();
+        Estimator::new(Place::Text, false, &known).value(&expression).ty.kind() != Kind::Dynamic
+    };
+    names.retain(|name| {
+        let targets = if name.contains('.') { &[""][..] } else { &["", "[1].", "optional.of(1)."] };
+        let mut calls =
+            targets.iter().flat_map(|on| ["", "1", "1, 1"].map(|with| format!("{on}{name}({with})")));
+        !calls.any(|call| is_typed(&call))
+    });
+    assert!(names.is_empty(), "cost/table.rs lacks {names:?}");
+}
+
+#[test]
+fn numbers_from_strings_without_a_limit_are_compared_at_a_fixed_cost() {
+    let text = json!({"type": "string"});
+    for number in
+        ["duration($).getSeconds() * 3", "timestamp($).getFullYear()", "uint($)", "math.abs(int($))"]
+    {
+        let rule = format!("{} < {}", number.replace('$', "self.a"), number.replace('$', "self.b"));
+        let rules = json!([{"rule": rule}]);
+        let spec = json!({"type": "object", "properties": {"a": text, "b": text}, "x-kubernetes-validations": rules});
+        assert_eq!(refused(spec), [""; 0], "{rule}");
+    }
 }
 
 fn refused(spec: Value) -> Vec<String> {

@@ -58,7 +58,8 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
             rules.extend(for_strict_filter(&mut table, facts, vip, mark));
             if vip.detected {
                 rules.extend(from_router(facts, vip, mark, routers));
-                let (chain, set_mark) = (format!("mark-{mark:08x}"), Statement::SetMark { mask: facts.mask, value: mark });
+                let (chain, set_mark) =
+                    (format!("mark-{mark:08x}"), Statement::SetMark { mask: facts.mask, value: mark });
                 table.chains.insert(chain.clone(), Chain::regular([Rule::always(set_mark)]));
                 marks.put([Datum::from(vip.address())], Verdict::Goto(chain));
             }
