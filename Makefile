@@ -33,9 +33,10 @@ e2e: ## Build the binary and run the end-to-end tests whose name contains T (roo
 test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet, and run the chart under real kubelets (only SCENARIO=one_node)
 	@scripts/upstream.sh $(if $(KIND),api --only '$(KIND)',$(if $(SCENARIO),chart --only '$(SCENARIO)'))
 
-RELEASES := eb5fb55 8abd3112 23c0c364 89cba012
+# The latest release, 0.4.0.
+RELEASE := 476077c0
 # Each part has a rule long-PART below.
-LONG_PARTS := test variants faults load doc readme chart tutorial recipes argo-cd sim sim-mesh sim-vips nemesis $(RELEASES:%=upgrade-%) soak vm install hosts windows macos
+LONG_PARTS := test variants faults load doc readme chart tutorial recipes argo-cd sim sim-mesh sim-vips nemesis upgrade soak vm install hosts windows macos
 LONG_PARTS += one-line publish
 LONG_PARTS += containers
 LONG_PARTS += dev-docker dev-podman dev-vm
@@ -58,7 +59,7 @@ long-parts:
 	@python3 -c 'import json, sys; print(json.dumps(sys.argv[1:]))' $(LONG_PARTS)
 
 .PHONY: $(LONG_PARTS:%=long-%)
-long-test long-sim long-sim-mesh long-sim-vips: long-%: %
+long-test long-sim long-sim-mesh long-sim-vips long-upgrade: long-%: %
 long-vm long-install long-hosts: long-%: test-%
 # These take an hour or more, so each is a part of its own.
 FILTER_faults := test(/^failures::seeded::/)
@@ -136,8 +137,6 @@ long-nemesis:
 	@$(MAKE) nemesis WRITES=$(or $(WRITES),1000000)
 long-soak:
 	@$(MAKE) soak STEPS=$(or $(STEPS),600)
-$(RELEASES:%=long-upgrade-%): long-upgrade-%:
-	@$(MAKE) upgrade FROM=$*
 
 .PHONY: test-tutorial
 test-tutorial: ## Run docs/tutorial.md and the README's objects on a VM and a home; LONG=1 adds pauses and bad lines
@@ -227,9 +226,9 @@ nemesis: ## Let everything happen to SERVERS=5 real API servers for MINUTES=10, 
 	@scripts/nemesis.sh $(or $(MINUTES),10) $(or $(SERVERS),5) $(or $(WRITES),0)
 
 .PHONY: upgrade
-upgrade: ## Upgrade three servers and their agents from each release (only FROM=8abd3112), while clients write
+upgrade: ## Upgrade three servers and their agents from the latest release, or the commit FROM, while clients write
 	@scripts/tools.sh test
-	@for release in $(or $(FROM),$(RELEASES)); do scripts/upgrade.sh $$release; done
+	@scripts/upgrade.sh $(or $(FROM),$(RELEASE))
 
 # With `-p litek8s`, the dependencies have the features of the release binary, and are not compiled again.
 .PHONY: sim-mesh

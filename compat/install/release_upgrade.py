@@ -7,7 +7,7 @@ from virtual_machine import TIMEOUT
 
 # The first release with an installer and pods. It has no --manage-firewall.
 OLDEST = "8abd3112"
-RELEASES = (OLDEST, "89cba012")
+RELEASES = (OLDEST, "476077c0")
 SUPERVISORS = "pgrep ^pod-"
 PODS = "get pods -o jsonpath='{..metadata.uid} {..containerID} {..restartCount} {..podIP}'"
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"

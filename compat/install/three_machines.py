@@ -20,8 +20,8 @@ from lan import ROUTER, Lan
 from two_machines import play
 from virtual_machine import Host, Machine, unpack_root
 
-# 0.3.0
-RELEASE = "89cba012"
+# 0.4.0
+RELEASE = "476077c0"
 
 
 class VirtualSite:

@@ -4,8 +4,6 @@
 
 #[path = "upgrade/handover.rs"]
 mod handover;
-#[path = "upgrade/holders.rs"]
-mod holders;
 #[path = "upgrade/mixed.rs"]
 mod mixed;
 
@@ -88,9 +86,8 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
     let release = release()?;
     let machines = &Machines::new("upgrade", CLIENT).await?;
     let mut servers = SERVERS.iter().map(|n| server(machines, &release, *n)).collect::<Result<Vec<_>>>()?;
-    // With a runtime it would mount /var/lib/kubelet on this machine. The first release has none.
-    let runs_pods = machines.run(1, &format!("{release} agent --help"))?.contains("--runtime ");
-    let old_agent = format!("{release} agent {}", if runs_pods { "--runtime none" } else { "" });
+    // With a runtime it would mount /var/lib/kubelet on this machine.
+    let old_agent = format!("{release} agent --runtime none");
     let mut agents = SERVERS.iter().map(|n| agent(machines, &old_agent, *n)).collect::<Result<Vec<_>>>()?;
     prints(" Ready", SERVERS.len(), || machines.kubectl(1, "get nodes"))?;
     let readiness = machines.kubectl(1, READINESS)?;
@@ -110,7 +107,6 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
             })
         })
     };
-    let lacks_rotation = machines.run(1, &format!("{release} token rotate --help")).is_err();
     let mut upgrade = || {
         // The server with the flag is neither first nor last.
         for n in [2, 1, 3] {
@@ -119,11 +115,6 @@ async fn three_servers_and_their_agents_are_upgraded_under_writes() -> Result<()
             servers.remove(at).terminate()?;
             more_writes()?;
             servers.insert(at, server(machines, "litek8s", n)?);
-            if n == 1 && lacks_rotation {
-                let refused = machines.run(1, &format!("litek8s token rotate {ADMIN}")).err();
-                let refused = format!("{:#}", refused.context("a token was rotated without the old server")?);
-                ensure!(refused.contains("upgrade and start s3"), "{refused}");
-            }
         }
         for n in SERVERS {
             agents.remove(0).terminate()?;

@@ -1,4 +1,4 @@
-//! VIPs move between this build and 0.3.0, which hands connections over but reports them only every 3 s.
+//! VIPs move between this build and the latest release.
 
 use std::time::Duration;
 

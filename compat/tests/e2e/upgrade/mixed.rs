@@ -1,5 +1,4 @@
-//! A node dies while another still runs the agent of a release, which reports nothing about its peers. The release must
-//! be one that runs pods.
+//! A node dies while another still runs the agent of the latest release.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
