@@ -3,8 +3,8 @@
 Usage: cel_costs.py LITEK8S UPSTREAM_PROGRAMS
 
 A server shows a rule's cost only as the factor by which it exceeds the budget. So each rule is also sent below lists
-of several lengths, which multiply its cost. Version 1.34 lacks `sort`, `slice` and the other extensions for lists in new
-definitions; apiserver/cel/src/cost/recorded.json has their costs.
+of several lengths, which multiply its cost. Version 1.34 lacks `sort`, `slice` and the other extensions for lists in
+new definitions; apiserver/cel/src/cost/recorded.json has their costs.
 """
 
 import sys
@@ -28,6 +28,9 @@ FIELDS: Json = {
     "data": TEXT | {"format": "byte"},
     "texts": {"type": "array", "items": TEXT, "maxItems": 3},
     "numbers": {"type": "array", "items": {"type": "integer"}, "maxItems": 3},
+    "either": {"x-kubernetes-int-or-string": True},
+    "inner": {"type": "object", "properties": {"number": {"type": "integer"}, "text": TEXT}},
+    "weights": {"type": "object", "additionalProperties": {"type": "integer"}, "maxProperties": 3},
     "labels": {"type": "object", "additionalProperties": TEXT, "maxProperties": 3},
 }
 DATES = "FullYear Month DayOfYear DayOfMonth Date DayOfWeek".split()
@@ -51,9 +54,16 @@ NUMBERS = [
     [$.?number].unwrapOpt()[0] optional.unwrap([$.?number])[0] [?$.?number][0] {?'a':$.?number}['a']
     ($.time-$.time).getHours() ($.time+$.wait).getHours() ($.wait+$.time).getHours()
     $.numbers.map(n,n)[0] $.numbers.transformMap(i,n,n)[0] $.?number.optMap(n,n).value()
-    $.numbers.transformMapEntry(i,n,{n:i})[0] ([]+$.numbers)[0]""".split(),
+    $.numbers.transformMapEntry(i,n,{n:i})[0] ([]+$.numbers)[0] $.?inner.number.orValue(0) $.inner.?number.value()
+    $.?inner.?number.value() $.?inner.value().number $.weights.?a.value() $.weights[?'a'].orValue(0) $.weights.a
+    $.?weights['a'].value() $.?numbers[0].value() $.?numbers.orValue([])[0] $.?ratio.orValue(0.0) int($.either)
+    $.?inner.optFlatMap(i,i.?number).value() optional.none().orValue($.number) (has($.number)?$.number:0)
+    (has($.inner)?$.inner:$.inner).number (has($.numbers)?[]:$.numbers)[0] (has($.weights)?{}:$.weights)['a']
+    (has($.number)?optional.none():$.?number).value() [$.inner][0].number {'a':$.inner}.a.number $.either
+    $.numbers.filter(n,n>0)[0] $.weights.transformList(k,v,v)[0] $.weights.transformMap(k,v,v)['a']
+    $.weights.map(k,$.weights[k]).sum() [$.inner].map(i,i.number).max() ($.numbers+[])[0]""".split(),
 ]
-TIMES = "timestamp($.text) duration($.text) $.time-$.time $.time-$.wait $.wait+$.time".split()
+TIMES = "$.?wait.value() timestamp($.text) duration($.text) $.time-$.time $.time-$.wait $.wait+$.time".split()
 TEXTS = [
     *(f"$.text.{method}()" for method in ("lowerAscii", "upperAscii", "trim")),
     *(f"url($.text).get{part}()" for part in ("Scheme", "Host", "Hostname", "Port", "EscapedPath")),
@@ -61,7 +71,8 @@ TEXTS = [
     *(f"$.texts.{method}()" for method in ("min", "max", "join")),
     *"""$.text.charAt(0) $.text.substring(1) $.text.replace('a','b') $.text.find('a') strings.quote($.text)
     '%s'.format([$.text]) string(ip($.text)) string(cidr($.text)) $.?text.orValue('a') $.texts.first().value()
-    $.labels['a'] $.labels.a $.labels.?a.value() url($.text).getQuery()['a'][0] $.text.split(',')[0]""".split(),
+    $.labels['a'] $.labels.a $.labels.?a.value() url($.text).getQuery()['a'][0] $.text.split(',')[0]
+    $.?inner.text.value() string($.either) (has($.text)?$.text:'a') ($.text+'a') $.labels.map(k,k)[0]""".split(),
 ]
 LISTS = """
     $.text.split(',',2) $.text.findAll('a') [$.?number].unwrapOpt() optional.unwrap([$.?text]) url($.text).getQuery()
@@ -78,7 +89,8 @@ OTHERS = [
     *"""ip($.text).isLinkLocalMulticast() cidr($.text).containsIP('::1') cidr($.text).containsCIDR('::/0')
     cidr($.text).ip() cidr($.text).masked() quantity($.text).isInteger() $.numbers.isSorted() $.?text.hasValue()
     $.?number $.numbers.first() $.texts.last() format.uri().validate('a') matches($.text,'a') semver($.text,true)
-    isSemver($.text,true) has($.text) $.numbers.all(n,n>0)""".split(),
+    isSemver($.text,true) has($.text) $.numbers.all(n,n>0) $.?text $.?inner.text $.weights
+    $.?numbers $.numbers.exists_one(n,n>0) ($.number+1)in[1] $.?weights.a""".split(),
 ]
 
 

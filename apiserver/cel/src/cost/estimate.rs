@@ -87,7 +87,9 @@ impl<'a> Estimator<'a> {
             Expr::Ident(name) => self.name(name),
             Expr::Select(select) => self.select(select),
             Expr::List(list) => {
-                let items: Vec<Made<'a>> = list.elements.iter().map(|item| self.value(item)).collect();
+                let items = list.elements.iter().enumerate();
+                let items: Vec<Made<'a>> =
+                    items.map(|(at, item)| self.element(item, list.optional_indices.contains(&at))).collect();
                 let size = items.iter().map(Made::size).reduce(Size::or).unwrap_or(Size::exactly(0));
                 let ty = items.first().map_or(Ty::DYNAMIC, |item| item.ty.clone());
                 let length = Size::exactly(count(items.len()));
@@ -98,7 +100,9 @@ impl<'a> Estimator<'a> {
             }
             Expr::Map(map) => {
                 let entries = map.entries.iter().filter_map(|entry| match &entry.expr {
-                    EntryExpr::MapEntry(entry) => Some((self.value(&entry.key), self.value(&entry.value))),
+                    EntryExpr::MapEntry(entry) => {
+                        Some((self.value(&entry.key), self.element(&entry.value, entry.optional)))
+                    }
                     EntryExpr::StructField(_) => None,
                 });
                 let (keys, values): (Vec<Made<'a>>, Vec<Made<'a>>) = entries.unzip();
@@ -124,6 +128,12 @@ impl<'a> Estimator<'a> {
             Expr::Comprehension(inner) if is_binding(inner) => self.binding(inner),
             Expr::Comprehension(inner) => self.repeated(inner),
         }
+    }
+
+    /// An element of a literal. `[?a]` has the content of the optional `a`.
+    fn element(&mut self, expression: &IdedExpr, is_optional: bool) -> Made<'a> {
+        let made = self.value(expression);
+        if is_optional { Made { ty: made.ty.inner(), ..made } } else { made }
     }
 
     fn name(&mut self, name: &str) -> Made<'a> {
@@ -172,7 +182,12 @@ impl<'a> Estimator<'a> {
             made.size = of.parts.map(|(_, value)| value).or(made.size);
             return Made { cost: sum(&arguments).saturating_add(1), ..made };
         }
-        let mut made = functions::called(&name, target.as_ref(), &arguments, self);
+        let mut made = match (name.as_str(), call.args.get(1).map(|field| &field.expr), arguments.first()) {
+            ("_?._", Some(Expr::Literal(LiteralValue::String(field))), Some(of)) => {
+                Made::new(of.cost.saturating_add(1), of.ty.field(field.inner()).optional(), None)
+            }
+            _ => functions::called(&name, target.as_ref(), &arguments, self),
+        };
         if made.size.is_none() && made.ty.is_scalar() {
             made.size = Some(Size::exactly(1));
         }

@@ -42,14 +42,13 @@ pub(super) fn called<'a>(
             let each = if of.ty.kind() == Kind::Map { 1 } else { of.size().max };
             return truth(each);
         }
-        ("_?._", Some(of), Some(_)) => {
-            let ty = match &of.ty {
-                optional @ Ty::Optional(_) => optional.item(),
-                other => Ty::Optional(Rc::new(other.item())),
-            };
-            return made(1, ty, None);
+        ("_[?_]", Some(of), Some(_)) => return made(1, of.ty.item().optional(), None),
+        ("or", Some(other), None) => {
+            return made(1, target.map_or(Ty::DYNAMIC, |one| one.ty.or(&other.ty)), None);
         }
-        ("_[?_]", Some(of), Some(_)) => return made(1, Ty::Optional(Rc::new(of.ty.item())), None),
+        ("orValue", Some(other), None) => {
+            return made(1, target.map_or(Ty::DYNAMIC, |one| one.ty.inner().or(&other.ty)), None);
+        }
         ("dyn", Some(of), None) => {
             return Made { cost: given.saturating_add(1), ty: Ty::DYNAMIC, place: None, ..of.clone() };
         }
@@ -238,7 +237,7 @@ fn of_list(name: &str, list: &Made<'_>, arguments: &[Made<'_>]) -> Option<(u64, 
 fn choice<'a>(test: &Made<'a>, yes: &Made<'a>, no: &[Made<'a>]) -> Made<'a> {
     let Some(no) = no.first() else { return yes.clone() };
     let cost = test.cost.saturating_add(yes.cost.max(no.cost));
-    let ty = if yes.ty.kind() == no.ty.kind() { yes.ty.clone() } else { Ty::DYNAMIC };
+    let ty = if yes.ty.kind() == no.ty.kind() { yes.ty.or(&no.ty) } else { Ty::DYNAMIC };
     let parts = yes.parts.zip(no.parts).map(|((a, b), (c, d))| (a.or(c), b.or(d)));
     Made { parts, ..Made::new(cost, ty, Some(yes.size().or(no.size()))) }
 }

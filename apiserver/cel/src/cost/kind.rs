@@ -92,6 +92,25 @@ impl<'a> Ty<'a> {
         }
     }
 
+    /// The type as an optional, unless it is one.
+    pub(super) fn optional(self) -> Self {
+        if self.kind() == Kind::Optional { self } else { Self::Optional(Rc::new(self)) }
+    }
+
+    /// The type of a value that has this type or `other`. What `optional.none()` or an empty literal leaves open is
+    /// taken from `other`.
+    pub(super) fn or(&self, other: &Self) -> Self {
+        match self {
+            Self::Plain(Kind::Dynamic) => other.clone(),
+            Self::Optional(inner) => Self::Optional(Rc::new(inner.or(&other.inner()))),
+            Self::List(item) => Self::List(Rc::new(item.or(&other.item()))),
+            Self::Map(key, value) => {
+                Self::Map(Rc::new(key.or(&other.key())), Rc::new(value.or(&other.item())))
+            }
+            Self::At(_) | Self::Plain(_) => self.clone(),
+        }
+    }
+
     /// Whether all values of the type have the same size.
     pub(super) fn is_scalar(&self) -> bool {
         match self {

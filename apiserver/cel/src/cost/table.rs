@@ -162,8 +162,6 @@ pub(super) static FUNCTIONS: &[(&str, Returns, Cost)] = &[
     ("optional.of", MaybeSame, One),
     ("optional.ofNonZeroValue", MaybeSame, One),
     ("optional.unwrap", Present, One),
-    ("or", Same, One),
-    ("orValue", Inner, One),
     ("patch", A(Kind::Int), One),
     ("prefixLength", A(Kind::Int), One),
     ("quantity", A(Kind::Quick), Read(1.0)),

@@ -84,14 +84,19 @@ fn the_result_of_every_function_has_a_type() {
 }
 
 #[test]
-fn numbers_from_strings_without_a_limit_are_compared_at_a_fixed_cost() {
-    let text = json!({"type": "string"});
-    for number in
-        ["duration($).getSeconds() * 3", "timestamp($).getFullYear()", "uint($)", "math.abs(int($))"]
-    {
+fn numbers_are_compared_at_a_fixed_cost_wherever_they_come_from() {
+    let side =
+        json!({"type": "object", "properties": {"text": {"type": "string"}, "size": {"type": "integer"}}});
+    for number in [
+        "duration($.text).getSeconds() * 3",
+        "timestamp($.text).getFullYear()",
+        "uint($.text)",
+        "$.?size.orValue(0)",
+        "optional.none().orValue($.size)",
+    ] {
         let rule = format!("{} < {}", number.replace('$', "self.a"), number.replace('$', "self.b"));
         let rules = json!([{"rule": rule}]);
-        let spec = json!({"type": "object", "properties": {"a": text, "b": text}, "x-kubernetes-validations": rules});
+        let spec = json!({"type": "object", "properties": {"a": side, "b": side}, "x-kubernetes-validations": rules});
         assert_eq!(refused(spec), [""; 0], "{rule}");
     }
 }
