@@ -140,6 +140,7 @@ impl Server {
         litek8s_daemon::mounts::wait(&options.data_dir).await;
         litek8s_daemon::files::private_directory(&options.data_dir)
             .with_context(|| format!("cannot make {}", options.data_dir.display()))?;
+        credentials::keep_out_of_git(&options);
         let lock = DirectoryLock::acquire(&options.data_dir).await?;
         snapshot::check_restored(&options.data_dir)?;
         crate::authority::wait_for_clock(&options.data_dir).await;

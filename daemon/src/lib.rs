@@ -6,6 +6,7 @@ pub mod checkpoint;
 pub mod connections;
 pub mod duration;
 pub mod files;
+pub mod gitignore;
 pub mod health;
 pub mod host_name;
 pub mod join_token;

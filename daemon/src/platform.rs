@@ -15,7 +15,7 @@ pub use desktop::{enable_terminal_escapes, has_desktop, open_in_browser, termina
 pub use directories::{home_directory, state_directory};
 pub use files::{Owner, create_private, is_readable_by_others, is_same_device};
 pub(crate) use files::{
-    create_private_directory, create_with_mode, is_same_file, open_private, sync_directory,
+    create_private_directory, create_with_mode, is_same_file, open_private, stdout_file, sync_directory,
 };
 pub(crate) use process::{StopSignals, open_files_limit, raise_open_files_limit, uptime};
 pub use process::{os_string_of, spawn_detached};

@@ -101,6 +101,7 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         .uri(SNAPSHOT_PATH)
         .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
         .body(())?;
+    litek8s_daemon::gitignore::add(&save.file)?;
     // Deriving the key takes seconds on a small machine, and a response that nobody reads for that long is reset.
     let mut file = Saving::begin(&save.file, passphrase)?;
     let client = http1_client(config)?;

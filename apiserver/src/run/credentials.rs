@@ -57,6 +57,16 @@ impl fmt::Debug for CredentialOptions {
     }
 }
 
+/// A relative path means that someone has started the server in a directory of their own. A server starts in any case.
+pub(super) fn keep_out_of_git(options: &Options) {
+    let kubeconfig = Some(options.kubeconfig()).filter(|path| !path.starts_with(&options.data_dir));
+    for path in kubeconfig.iter().chain([&options.data_dir]).filter(|path| path.is_relative()) {
+        if let Err(error) = litek8s_daemon::gitignore::add(path) {
+            tracing::warn!(%error, "failed to keep the server's credentials out of Git, starting anyway");
+        }
+    }
+}
+
 impl KubeconfigAccess {
     fn is_shared(self) -> bool {
         self.mode.is_some_and(|mode| mode & 0o044 != 0)

@@ -4,7 +4,7 @@ use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[cfg(windows)]
 use super::win32;
@@ -86,6 +86,22 @@ pub(crate) fn is_same_file(path: &Path, file: &File) -> io::Result<bool> {
     return Ok(path.metadata().map(|named| named.ino()).ok() == Some(file.metadata()?.ino()));
     #[cfg(windows)]
     return Ok(File::open(path).and_then(|named| win32::file_id(&named)).ok() == Some(win32::file_id(file)?));
+}
+
+/// The regular file to which standard output is redirected. Only Linux tells its path, so elsewhere it is found only in
+/// the current directory.
+pub(crate) fn stdout_file() -> Option<PathBuf> {
+    #[cfg(unix)]
+    let stdout = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned();
+    #[cfg(windows)]
+    let stdout = std::os::windows::io::AsHandle::as_handle(&io::stdout()).try_clone_to_owned();
+    let stdout = File::from(stdout.ok()?);
+    stdout.metadata().ok().filter(Metadata::is_file)?;
+    let nearby = std::fs::read_dir(".").into_iter().flatten().flatten();
+    let nearby =
+        nearby.filter(|entry| entry.file_type().is_ok_and(|it| it.is_file())).map(|entry| entry.path());
+    let mut candidates = std::fs::read_link("/proc/self/fd/1").into_iter().chain(nearby);
+    candidates.find(|path| is_same_file(path, &stdout).unwrap_or(false))
 }
 
 /// Whether the permission bits let other users at the file. Always false on Windows, which has none.

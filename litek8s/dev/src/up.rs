@@ -39,6 +39,7 @@ struct Up<'a> {
 pub(crate) async fn up(options: &UpOptions, words: Words, stop: &CancellationToken) -> Result<()> {
     let (progress, name) = (Progress::start(), &options.cluster.name);
     let inputs = Inputs::read(options)?;
+    options.kubeconfig.as_deref().map(litek8s_daemon::gitignore::add).transpose()?;
     let directory = Directory::of(name)?;
     let container =
         stop.run_until_cancelled(container_for(options, &directory)).await.context("interrupted")??;

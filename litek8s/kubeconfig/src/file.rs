@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use litek8s_daemon::files::{self, Draft};
+use litek8s_daemon::gitignore;
 use litek8s_daemon::platform::{self, Owner};
 use serde_json::{Value, json};
 
@@ -62,6 +63,19 @@ pub(crate) fn edit<T>(
         anyhow::Ok(result)
     };
     edit().with_context(|| format!("failed to change {}", path.display()))
+}
+
+/// Like [`edit`], for a change that adds credentials.
+pub(crate) fn add_credentials<T>(
+    path: &Path,
+    change: impl FnOnce(&mut Value) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    edit(path, |config| {
+        let result = change(config)?;
+        // The file may be a link into a repository of dotfiles.
+        gitignore::add(&fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()))?;
+        Ok(result)
+    })
 }
 
 fn write(path: &Path, config: &Value, owner: Owner) -> anyhow::Result<()> {
@@ -131,6 +145,17 @@ mod tests {
             parse(&fs::read_to_string(file).unwrap()).unwrap(),
             json!({"args": args, "current-context": "marked"})
         );
+    }
+
+    #[test]
+    fn credentials_behind_a_link_into_a_repository_are_ignored_there() {
+        let home = tempfile::tempdir().unwrap();
+        let (link, dotfiles) = (home.path().join("config"), home.path().join("dotfiles"));
+        fs::create_dir_all(dotfiles.join(".git")).unwrap();
+        fs::write(dotfiles.join("kube.yaml"), "").unwrap();
+        std::os::unix::fs::symlink(dotfiles.join("kube.yaml"), &link).unwrap();
+        add_credentials(&link, mark).unwrap();
+        assert_eq!(fs::read_to_string(dotfiles.join(".gitignore")).unwrap(), "/kube.yaml\n");
     }
 
     #[test]

@@ -66,7 +66,8 @@ impl Command {
                 };
                 let mut entries = read_source(source)?;
                 server.into_iter().for_each(|url| entries.set_server(url));
-                let is_current = file::edit(&path, |config| entries.add_to(config, &context, activate))?;
+                let is_current =
+                    file::add_credentials(&path, |config| entries.add_to(config, &context, activate))?;
                 outln!(
                     "{} now has the context {context}, with the server {}",
                     path.display(),
@@ -97,7 +98,7 @@ impl Command {
 /// When a file cannot be used, or the name is taken by an entry that was not merged.
 pub fn merge(source: &Path, path: &Path, context: &str) -> anyhow::Result<()> {
     let entries = read_source(Some(source.to_owned()))?;
-    file::edit(path, |config| entries.add_to(config, context, false)).map(drop)
+    file::add_credentials(path, |config| entries.add_to(config, context, false)).map(drop)
 }
 
 /// Like [`merge`], for the text of a server's kubeconfig, with another URL. With `activate` it becomes the current context.
@@ -113,7 +114,7 @@ pub fn merge_text(
 ) -> anyhow::Result<()> {
     let mut entries = Entries::current(&file::parse(text)?)?;
     entries.set_server(server.to_owned());
-    file::edit(path, |config| entries.add_to(config, context, activate)).map(drop)
+    file::add_credentials(path, |config| entries.add_to(config, context, activate)).map(drop)
 }
 
 /// Removes what [`merge`] added. Returns whether there was something.

@@ -113,6 +113,7 @@ async fn bring_up(wanted: &Wanted, directory: &Directory, existing: Option<State
         directory.save(&state)?;
     }
     if let Some(copy) = &wanted.kubeconfig_copy {
+        litek8s_daemon::gitignore::add(copy)?;
         state.kubeconfig_copy = Some(std::path::absolute(copy)?);
         directory.save(&state)?;
     }

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 use litek8s_crds::{Endpoint, MeshPeer, MeshPeerSpec};
-use litek8s_daemon::errln;
+use litek8s_daemon::{errln, gitignore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -73,6 +73,9 @@ impl Add {
             Some(key) => (key.trim().to_owned(), None),
             None => KeyPair::generate().map(|pair| (pair.public().to_string(), Some(pair)))?,
         };
+        if pair.is_some() {
+            gitignore::add_stdout()?;
+        }
         let created =
             shutdown.run_until_cancelled(self.create(&api, public_key)).await.context("interrupted")??;
         let printed = shutdown.run_until_cancelled(self.print(client, server, &api, pair)).await;

@@ -64,6 +64,7 @@ impl Create {
         let unconfined = check_namespaces(&client, &scope).await?;
         let (authorities, bindings) = (authorities(&client).await?, Bindings::list(&client).await?);
 
+        litek8s_daemon::gitignore::add(&path)?;
         let credentials = certificate::obtain(&client, user, self.ttl).await?;
         let mut record = Record {
             role,

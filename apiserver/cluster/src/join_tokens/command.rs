@@ -86,6 +86,7 @@ impl TokenCommand {
             let path = format!("{SERVERS_PATH}/{TOKENS}");
             match self {
                 Self::Create { ttl, description, asking } => {
+                    litek8s_daemon::gitignore::add_stdout()?;
                     let body = json!(Creation { ttl_seconds: ttl, description });
                     let answer = asking.ask_with(Method::POST, &path, Some(&body)).await?;
                     let token = answer["token"].as_str().context("the server sent no token")?;

@@ -15,7 +15,7 @@ use kube::{Client, ResourceExt};
 use litek8s_backup::{Failure, Reason, Task};
 use litek8s_client::Selector;
 use litek8s_crds::backup::{BackupConfig, PASSWORD_KEY};
-use litek8s_daemon::{files, outln};
+use litek8s_daemon::{files, gitignore, outln};
 use litek8s_podspec::local_path::DIRECTORY;
 
 use super::run::Run;
@@ -169,6 +169,7 @@ async fn check_repository(jobs: &Jobs, file: &RecoveryFile) -> Result<bool> {
 }
 
 fn save(path: &Path, file: &RecoveryFile, previous: Option<&RecoveryFile>) -> Result<()> {
+    gitignore::add(path).context("nothing was changed")?;
     if previous == Some(file) {
         outln!("the recovery file {} is up to date", path.display());
         return Ok(());
@@ -183,6 +184,7 @@ fn save(path: &Path, file: &RecoveryFile, previous: Option<&RecoveryFile>) -> Re
     if let Some(old) = previous.filter(is_for_other_backups) {
         let mut names = (1..=u32::MAX).map(|number| path.with_added_extension(number.to_string()));
         let copy = names.find(|name| name.symlink_metadata().is_err()).context("no file name is free")?;
+        gitignore::add(&copy).context("nothing was changed")?;
         write(&copy, old)?;
         outln!("kept the previous recovery file, for {}, as {}", old.repository, copy.display());
     }

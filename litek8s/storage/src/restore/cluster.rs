@@ -123,6 +123,7 @@ fn print_plan(title: &str, plan: &Plan, warnings: &[String]) {
 
 fn export(from: &Path, to: &Path) -> Result<()> {
     anyhow::ensure!(to.symlink_metadata().is_err(), "it exists already");
+    litek8s_daemon::gitignore::add(to)?;
     let mut draft = Draft::create(to, PRIVATE_FILE)?;
     std::io::copy(&mut std::fs::File::open(from)?, &mut draft)?;
     Ok(draft.publish()?)
