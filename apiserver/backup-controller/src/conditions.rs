@@ -109,9 +109,18 @@ fn backed_up(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Verdict {
     }
 }
 
-/// Every claim that can be backed up has a backup. That may not be all claims.
+/// Every claim that can be backed up has a backup. That may not be all claims, and it may not protect them. The condition
+/// holds nevertheless, because scripts wait for it to know that a run has succeeded, and alerts take `False` for a failure.
 fn coverage(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Cause {
     let Inputs { claims, unsupported, .. } = inputs;
+    let exposed = name_some(&status.claims_on_same_disk().cloned().collect());
+    if !exposed.is_empty() {
+        let message = format!(
+            "the backups have succeeded, but do not protect {exposed} from a disk failure, because the repository \
+             is on the same disk"
+        );
+        return Cause::new("SameDisk", message);
+    }
     if status.not_covered.is_empty() {
         return Cause::new("BackedUp", "the server and all PVCs have a backup");
     }

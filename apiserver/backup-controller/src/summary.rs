@@ -13,7 +13,7 @@ use crate::{facts, settings};
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Summary {
-    /// By `NAMESPACE/NAME`: the last backup of each claim that should have one.
+    /// By `NAMESPACE/NAME`: the last backup of each claim that should have one, unless it is on the volume's own disk.
     pub claims: BTreeMap<String, Option<Timestamp>>,
     /// By `NAMESPACE/NAME`: when a backup of each of those claims was last read back.
     pub verified: BTreeMap<String, Option<Timestamp>>,
@@ -40,6 +40,7 @@ impl Summary {
         });
         let status = config.and_then(|config| config.status).unwrap_or_default();
         let last = |task: &Task| task.last_backup.as_ref().map(|backup| backup.time.0);
+        let protecting = |task: &Task| last(task).filter(|_| status.state_of(task) != State::SameDisk);
         let (claims, not_covered) = facts::claims(view);
         let tasks = claims.iter().map(|(name, claim)| {
             (name.clone(), status.claims.get(name).filter(|task| task.volume == claim.volume))
@@ -52,7 +53,7 @@ impl Summary {
                 .chain(not_covered.into_iter().map(|(name, why)| (name, format!("{why:?}"))))
                 .collect(),
             verified: tasks.clone().map(|(name, task)| (name, task.and_then(verified))).collect(),
-            claims: tasks.map(|(name, task)| (name, task.and_then(last))).collect(),
+            claims: tasks.map(|(name, task)| (name, task.and_then(protecting))).collect(),
             server: last(&status.server),
             overdue_before,
             conditions: status.conditions,

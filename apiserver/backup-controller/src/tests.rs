@@ -42,6 +42,8 @@ struct World {
     slow: Option<(&'static str, &'static str)>,
     rot: Option<damage::Rot>,
     snapshots_made: u32,
+    /// The volume that shares its disk with the repository.
+    on_same_disk: Option<&'static str>,
 }
 
 fn span(text: &str) -> SignedDuration {
@@ -64,6 +66,7 @@ impl World {
             slow: None,
             rot: None,
             snapshots_made: 0,
+            on_same_disk: None,
         };
         world.put(core_key("namespaces", "", "kube-system"), json!({"metadata": {"uid": "ours"}}));
         world.secret(json!({"data": {"RESTIC_PASSWORD": "c2VjcmV0", "SNAPSHOT_PASSPHRASE": "b3du"}}));
@@ -234,7 +237,9 @@ impl World {
     fn save(&mut self, mut tags: Tags, complete: bool) -> Saved {
         self.snapshots_made += 1;
         tags.complete = complete;
-        let saved = Saved::new(tags.claim.clone(), format!("{:08}", self.snapshots_made), Time(self.now), 1);
+        let mut saved =
+            Saved::new(tags.claim.clone(), format!("{:08}", self.snapshots_made), Time(self.now), 1);
+        saved.on_same_disk = self.on_same_disk == Some(tags.volume.as_str());
         let snapshot = Snapshot::new(saved.snapshot.repeat(8), Time(self.now), tags);
         self.repository.as_mut().unwrap().push(snapshot);
         saved

@@ -39,7 +39,7 @@ fn families(summary: Summary) -> Vec<GaugeFamily> {
     vec![
         GaugeFamily {
             name: "litek8s_backup_claim_last_success_timestamp_seconds",
-            help: "The moment of a local claim's last good backup, Unix time; 0 if it has none",
+            help: "The moment of a local claim's last good backup, Unix time; 0 if it has none, or has it on its own disk",
             labels: &["namespace", "persistentvolumeclaim"],
             series: summary.claims.iter().map(|(name, time)| (labels(name), seconds(*time))).collect(),
         },

@@ -19,6 +19,8 @@ use super::objects::key;
 pub enum LastBackup {
     /// It has everything that was written before this time.
     Complete(Timestamp),
+    /// Likewise, but it is on the disk of the volume, so it does not protect the claim.
+    SameDisk(Timestamp),
     /// The cluster knows of none.
     None,
     /// The claim has opted out.
@@ -37,6 +39,7 @@ impl fmt::Display for LastBackup {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Complete(time) => write!(formatter, "{time:.0}"),
+            Self::SameDisk(_) => formatter.write_str("same disk"),
             Self::None => formatter.write_str("none"),
             Self::Excluded => formatter.write_str("excluded"),
             Self::Unknown => formatter.write_str("unknown"),
@@ -80,6 +83,7 @@ impl Snapshot {
             _ if backup::has_opted_out(claim.annotations()) => LastBackup::Excluded,
             _ if state == Some(State::Damaged) => LastBackup::Damaged,
             _ if state == Some(State::RepositoryMissing) => LastBackup::RepositoryMissing,
+            Some(last) if state == Some(State::SameDisk) => LastBackup::SameDisk(last.time.0),
             Some(last) => LastBackup::Complete(last.time.0),
             None if self.backup_configs.complete().is_err() => LastBackup::Unknown,
             None => LastBackup::None,

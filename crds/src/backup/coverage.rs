@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub enum State {
     /// Its last backup is intact, as far as is known.
     BackedUp,
+    /// Its last backup is intact, but is on the disk of its volume, and would be lost together with it.
+    SameDisk,
     /// It has no backup yet.
     NoBackup,
     /// Its last backup has lost data, or is in a damaged repository that has not been examined or repaired.

@@ -46,7 +46,7 @@ pub struct BackupConfigStatus {
     /// When the repository last passed `restic check`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_check_time: Option<Time>,
-    /// How many claims have an intact backup, out of those that have data and have not opted out, such as `3/4`.
+    /// How many claims have an intact backup on another disk, out of those that have data and have not opted out, such as `3/4`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub claims_backed_up: String,
     /// Opening the repository, with which every run begins.
@@ -94,9 +94,16 @@ impl BackupConfigStatus {
             State::RepositoryMissing
         } else if is_closed("Damaged") || last.damaged || self.current_damage().is_some_and(is_hit) {
             State::Damaged
+        } else if last.on_same_disk {
+            State::SameDisk
         } else {
             State::BackedUp
         }
+    }
+
+    /// The claims in the state [`State::SameDisk`].
+    pub fn claims_on_same_disk(&self) -> impl Iterator<Item = &String> {
+        self.claims.iter().filter(|(_, task)| self.state_of(task) == State::SameDisk).map(|(claim, _)| claim)
     }
 }
 

@@ -166,11 +166,19 @@ mod tests {
             status["claims"] = json!({"n/db": task});
             config(&json!({}), &status)
         };
+        let same_disk =
+            json!({"volume": "db", "lastBackup": {"snapshot": "1", "time": TIME, "onSameDisk": true}});
         let earlier = format!("n/db {TIME} {TIME} verified up to the backup of {TIME}");
         for (configs, expected) in [
             (Listed::default(), "n/db none -"),
             (of("db"), &format!("n/db {TIME} not yet")),
             (of("earlier"), "n/db none -"),
+            (
+                config(&json!({}), &json!({"claims": {"n/db": same_disk}})),
+                &format!(
+                    "n/db same disk not yet the backup of {TIME} would be lost together with the volume"
+                ),
+            ),
             (Listed::failed(Failure::new(Some(403), "no")), "n/db unknown -"),
             (with(json!({"damage": {"": {}}})), "n/db damaged -"),
             (with(json!({"repository": {"failure": {"reason": "NotFound"}}})), "n/db repository missing -"),

@@ -109,11 +109,14 @@ impl Pass<'_> {
             task.verifying.take_if(|it| is_gone(&it.snapshot));
             task.verified.take_if(|it| is_gone(&it.snapshot));
             if task.last_backup.as_ref().is_none_or(|last| is_gone(&last.snapshot)) {
+                // A listing does not say on which disk it is. The next backup does.
+                let on_same_disk = task.last_backup.as_ref().is_some_and(|last| last.on_same_disk);
                 task.last_backup = own.next_back().map(|newest| {
                     let time = newest.tags.moment.parse().map_or_else(|_| newest.time.clone(), Time);
                     let mut backup = Backup::new(format!("{:.8}", newest.id), time);
                     (backup.bytes, backup.has_exclusions) =
                         (Some(newest.tags.bytes), !newest.tags.excluded.is_empty());
+                    backup.on_same_disk = on_same_disk;
                     backup
                 });
                 if task.last_backup.is_none() {
@@ -138,7 +141,13 @@ impl Pass<'_> {
         (backup.has_exclusions, backup.on_same_disk) = (saved.has_exclusions, saved.on_same_disk);
         backup.frozen_milliseconds = (*part != Part::Server).then_some(saved.freeze_milliseconds);
         let what = if *part == Part::Server { "the cluster state" } else { "the PVC" };
-        self.record(part, "Normal", "BackedUp", format!("backed up {what} as snapshot {}", backup.snapshot));
+        let place = if backup.on_same_disk { ", on the disk of its volume" } else { "" };
+        self.record(
+            part,
+            "Normal",
+            "BackedUp",
+            format!("backed up {what} as snapshot {}{place}", backup.snapshot),
+        );
         let share = MAX_CONFIRMED / (self.status.claims.len() + 1);
         let task = self.task(part);
         task.confirmed.push(format!("{:.CONFIRMED_DIGITS$}", backup.snapshot));

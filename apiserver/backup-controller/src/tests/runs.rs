@@ -173,3 +173,21 @@ fn the_status_is_bounded() {
     assert!(world.status().tasks().all(|task| task.failure.is_some()));
     assert!(world.store.view().get(&config_key()).unwrap().json.len() < 1 << 20);
 }
+
+#[test]
+fn a_backup_on_the_disk_of_its_volume_is_not_counted_until_the_repository_has_moved() {
+    let mut world = World::new();
+    for (volume, duration, condition, count, state) in [
+        (Some("db"), "1m", "True SameDisk", "1/2", "SameDisk"),
+        (None, "24h", "True BackedUp", "2/2", "BackedUp"),
+    ] {
+        world.on_same_disk = volume;
+        world.run(duration);
+        let (status, summary) = (world.status(), Summary::of(&world.store.view(), world.now));
+        assert_eq!((&*world.condition(BACKED_UP), &*status.claims_backed_up), (condition, count));
+        assert_eq!(json!(status.claims["app/db"].state), state);
+        assert_eq!([&summary.states["app/db"], &summary.states["app/files"]], [state, "BackedUp"]);
+        assert_eq!(summary.claims["app/db"].is_some(), volume.is_none());
+        assert!(summary.claims["app/files"].is_some());
+    }
+}

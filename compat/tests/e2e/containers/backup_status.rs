@@ -164,7 +164,9 @@ mod long {
             let task = self.settled_status()?.pointer(pointer).cloned().unwrap_or_default();
             let last = &task["lastBackup"]["snapshot"];
             println!("{pointer}: {} as {last}, verified: {}", task["state"], task["verified"]["snapshot"]);
-            let is_verified = task["state"] == "BackedUp" && task["verified"]["snapshot"] == *last;
+            // The repository is on the node's only disk.
+            let intact = if pointer == "/server" { "BackedUp" } else { "SameDisk" };
+            let is_verified = task["state"] == intact && task["verified"]["snapshot"] == *last;
             Ok(last.as_str().filter(|_| is_verified).map(str::to_owned))
         }
 

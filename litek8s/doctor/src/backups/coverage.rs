@@ -28,9 +28,7 @@ fn not_covered(config: &BackupConfig, status: &BackupConfigStatus) -> Option<Fin
 }
 
 fn same_disk(config: &BackupConfig, status: &BackupConfigStatus) -> Option<Finding> {
-    let claims =
-        status.claims.iter().filter(|(_, it)| it.last_backup.as_ref().is_some_and(|it| it.on_same_disk));
-    let claims = name_some(claims.map(|(claim, _)| claim.clone()))?;
+    let claims = name_some(status.claims_on_same_disk().cloned())?;
     let message = format!(
         "the repository at {} is on the same disk as {claims}, so a failure of that disk would destroy the data and its \
          backups together",

@@ -34,11 +34,14 @@ impl ClaimBackup {
     ) -> Self {
         let backup = task
             .and_then(|task| task.last_backup.as_ref())
-            .filter(|_| matches!(last, LastBackup::Complete(_)));
+            .filter(|_| matches!(last, LastBackup::Complete(_) | LastBackup::SameDisk(_)));
         let verified = backup.zip(task.and_then(|task| task.verified.as_ref()));
         let earlier = verified.filter(|(last, verified)| last.snapshot != verified.snapshot);
         let job = task.and_then(|task| task.job.as_ref());
         let notes = [
+            backup
+                .filter(|it| it.on_same_disk)
+                .map(|it| format!("the backup of {:.0} would be lost together with the volume", it.time.0)),
             reason.filter(|reason| *reason != NotCovered::Excluded).map(|reason| reason.to_string()),
             earlier.map(|(_, it)| format!("verified up to the backup of {:.0}", it.backup_time.0)),
             backup.filter(|it| it.has_exclusions).map(|_| "some paths are excluded".to_owned()),
@@ -52,7 +55,9 @@ impl ClaimBackup {
     fn cells(&self) -> [String; 4] {
         let verified = match self.verified {
             Some(time) => format!("{time:.0}"),
-            None if matches!(self.last, LastBackup::Complete(_)) => "not yet".to_owned(),
+            None if matches!(self.last, LastBackup::Complete(_) | LastBackup::SameDisk(_)) => {
+                "not yet".to_owned()
+            }
             None => "-".to_owned(),
         };
         [printable(&self.claim).to_string(), self.last.to_string(), verified, self.notes.join("; ")]

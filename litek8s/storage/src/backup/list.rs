@@ -4,9 +4,10 @@ use anyhow::{Context, Result};
 use litek8s_backup::Snapshot;
 use litek8s_daemon::output::{Output, columns, describe_size};
 
+use super::run::warn_of_same_disk;
 use crate::bind::Claim;
 use crate::repository::catalog::{Catalog, age, moment};
-use crate::repository::jobs::Jobs;
+use crate::repository::jobs::{self, Jobs};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
@@ -32,10 +33,10 @@ impl List {
         }
         backups.sort_by(|a, b| a.tags.claim.cmp(&b.tags.claim));
         let rows = backups.iter().map(|backup| row(backup, catalog.other_owner(backup)));
-        Ok(self
-            .output
-            .format
-            .print(columns(["ID", "CLAIM", "TIME", "AGE", "SIZE", "NODE"], rows), &backups)?)
+        self.output.format.print(columns(["ID", "CLAIM", "TIME", "AGE", "SIZE", "NODE"], rows), &backups)?;
+        let status = jobs::config(&jobs.client).await?.status.unwrap_or_default();
+        warn_of_same_disk(&status, |claim| backups.iter().any(|it| it.tags.claim == claim));
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
+use litek8s_backup::name_some;
 use litek8s_crds::backup::{
     ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, KEYS_PROTECTED, NAME, READY,
     Task,
@@ -128,6 +129,7 @@ fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Res
     for (claim, reason) in status.not_covered.iter().filter(|(_, it)| claims.is_empty() && it.is_at_risk()) {
         errln!("warning: {claim} is not backed up, because {reason}");
     }
+    warn_of_same_disk(status, |claim| tasks.iter().any(|(label, _)| *label == claim));
     if let Some(failure) = &status.maintenance.failure {
         errln!("warning: failed to maintain the repository: {}", failure.message);
     }
@@ -136,6 +138,18 @@ fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Res
         bail!("these backups may not restore: {}", damage.message);
     }
     Ok(())
+}
+
+/// Names the claims among the listed ones whose backups would be lost together with their volumes.
+pub(super) fn warn_of_same_disk(status: &BackupConfigStatus, is_listed: impl Fn(&str) -> bool) {
+    let claims = name_some(&status.claims_on_same_disk().filter(|claim| is_listed(claim)).cloned().collect());
+    if !claims.is_empty() {
+        errln!(
+            "warning: these backups do not protect {claims}, because the repository {} is on the same disk. Move it \
+             to another disk or machine, and set its new location with `kubectl edit backupconfig default`",
+            status.location
+        );
+    }
 }
 
 fn outcome(status: &BackupConfigStatus, claim: &str, task: Option<&Task>) -> Result<String> {
