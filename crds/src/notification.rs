@@ -40,7 +40,7 @@ pub struct NotificationSpec {
     pub receivers: Vec<Receiver>,
     /// No message is sent about a problem that matches one of these.
     pub silences: Vec<Silence>,
-    /// Whether a message quotes the last lines of a failing container's log.
+    /// Whether a message quotes what a failing container has printed: its log, or the output of a hook or a probe.
     pub include_logs: bool,
     /// How long a problem of servers, nodes or the mesh must last before it is reported.
     pub delay_seconds: u32,

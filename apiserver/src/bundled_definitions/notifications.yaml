@@ -90,7 +90,7 @@ spec:
                         type: string
                         format: date-time
                 includeLogs:
-                  description: If true, a message about a failing container quotes the last lines of its log, which can contain secrets.
+                  description: If true, a message about a failing container quotes its log, its termination message, and the output of its hooks and probes, which can all contain secrets.
                   type: boolean
                 delaySeconds:
                   description: How long a problem of servers, nodes or the mesh must last before it is reported.

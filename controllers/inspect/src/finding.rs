@@ -83,8 +83,11 @@ pub struct Finding {
     pub object: String,
     /// One CamelCase word, for programs.
     pub reason: String,
-    /// What was observed, and its cause.
+    /// What was observed, and its cause. It has nothing that a container has printed.
     pub message: String,
+    /// Continues the message with what a container has printed, which can have the values of Secrets.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub output: String,
     /// What to do; empty if the message says it.
     pub cure: String,
     /// What follows from it, and ends with it.
@@ -117,6 +120,7 @@ impl Finding {
             object,
             reason,
             message,
+            output: String::new(),
             cure: String::new(),
             effects: Vec::new(),
             caused_by: None,
@@ -129,6 +133,26 @@ impl Finding {
     #[must_use]
     pub fn with_cure(self, cure: impl Into<String>) -> Self {
         Self { cure: cure.into(), ..self }
+    }
+
+    /// Adds a clause to the output.
+    pub fn add_output(&mut self, clause: &str) {
+        self.output.extend([if self.output.is_empty() { "" } else { "; " }, clause]);
+    }
+
+    /// The same with `words` in its output, after an introduction such as `the log ends with`. Empty words add nothing.
+    #[must_use]
+    pub fn quoting(mut self, introduction: &str, words: &str) -> Self {
+        if !words.is_empty() {
+            self.add_output(&format!("{introduction}: \"{words}\""));
+        }
+        self
+    }
+
+    /// The message with the output.
+    fn text(&self) -> String {
+        let separator = if self.output.is_empty() { "" } else { "; " };
+        [&self.message, separator, &self.output].concat()
     }
 
     /// The same as an effect of what is wrong with `node`.
@@ -204,9 +228,10 @@ impl Finding {
 /// One line, one for each effect, and one for the fix.
 impl fmt::Display for Finding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { severity, object, reason, message, cure, .. } = self;
+        let (Self { severity, object, reason, cure, .. }, message) = (self, self.text());
         writeln!(formatter, "{severity:7}  {}", printable(&format!("{object}: {reason}: {message}")))?;
-        for Self { object, message, .. } in self.effects.iter().take(MAX_EFFECTS) {
+        for effect in self.effects.iter().take(MAX_EFFECTS) {
+            let (object, message) = (&effect.object, effect.text());
             writeln!(formatter, "         effect: {}", printable(&format!("{object}: {message}")))?;
         }
         if let more @ 1.. = self.effects.len().saturating_sub(MAX_EFFECTS) {

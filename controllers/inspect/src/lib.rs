@@ -17,6 +17,7 @@ pub mod objects;
 mod path_kinds;
 mod paths;
 mod policy;
+mod quotation;
 mod released;
 pub mod request;
 mod snapshot;
@@ -43,6 +44,7 @@ pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stan
 pub use path_kinds::{DirectPath, direct_paths};
 pub use policy::{ExplainPolicy, explain_policy};
 #[doc(hidden)]
+pub use quotation::Quotation;
 pub use released::{diagnose_mesh, diagnose_vips};
 use snapshot::vips::VipSnapshot;
 pub use snapshot::{Access, Listed, Scope, Snapshot, Update};

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Event;
 use kube::api::ObjectMeta;
 use litek8s_inspect::objects::last_seen;
 
-use crate::Snapshot;
+use crate::{Finding, Snapshot};
 
 /// The most characters that are quoted of another controller's words.
 const MAX_EXCERPT: usize = 500;
@@ -61,6 +61,11 @@ pub(crate) fn excerpt(text: &str) -> String {
     text.char_indices()
         .nth(MAX_EXCERPT)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// The finding with what a probe, a hook or a container runtime has reported. See [`litek8s_inspect::Quotation`].
+pub(crate) fn with_error(finding: Finding, error: &str) -> Finding {
+    finding.quoting("the error is", &excerpt(error))
 }
 
 /// Whether `message` contains the name or title of an object as whole words, however the sentence around it is worded.

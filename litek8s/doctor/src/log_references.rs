@@ -37,7 +37,8 @@ pub(crate) fn check(cluster: &Snapshot, bindings: Option<&[BoundAccount]>, repor
         else {
             continue;
         };
-        finding.message = format!("{}; {fact}", finding.message);
+        // It repeats a part of the log.
+        finding.add_output(&fact);
         if let Some(fix) = fix {
             finding.cure =
                 if finding.cure.is_empty() { fix } else { format!("{fix}; otherwise {}", finding.cure) };
@@ -111,7 +112,7 @@ mod tests {
             check(&cluster, None, &mut report);
             let found = &report.findings[0];
             assert_eq!(
-                found.message.ends_with("Kubernetes sets in the variable MY_DB_PORT for Service n/my-db"),
+                found.output.ends_with("Kubernetes sets in the variable MY_DB_PORT for Service n/my-db"),
                 is_named,
                 "{found}"
             );

@@ -46,8 +46,10 @@ pub struct Problem {
     pub object: String,
     /// The namespace of `object`, if it has one.
     pub namespace: Option<String>,
-    /// What was observed.
+    /// What was observed. It has nothing that a container has printed.
     pub message: String,
+    /// Continues the message with what a container has printed, which can have the values of Secrets.
+    pub output: String,
     /// What to do; empty if the message says it.
     pub fix: String,
     /// What follows from it: first for the servers, then by severity. Some have a `cure` of their own.
@@ -94,14 +96,11 @@ impl Problems {
         self.found.iter().any(|problem| problem.reason == "RestoreUnconfirmed")
     }
 
-    fn of(cluster: &Snapshot, kinds: &Kinds, mut report: Report, quotes_logs: bool) -> Self {
+    fn of(cluster: &Snapshot, kinds: &Kinds, mut report: Report) -> Self {
         // A report shows this only in its table of backups.
         report.need(&cluster.backup_configs, Area::Runtime, "the backups");
         let (causes, keys) = (Causes::new(cluster), Keys::new(cluster, kinds));
-        let mut findings = Vec::from_iter(report.findings.into_iter().map(|found| causes.link(found)));
-        if !quotes_logs {
-            findings.iter_mut().for_each(|found| causes::remove_log(cluster, found));
-        }
+        let findings = Vec::from_iter(report.findings.into_iter().map(|found| causes.link(found)));
         let mut problems = Self {
             unsettled: unsettled(cluster),
             listed: (!kinds.unread.is_empty())
@@ -140,7 +139,18 @@ impl Problem {
             if object == root.object { root.message } else { format!("{}: {}", root.object, root.message) };
         let namespace = namespace_of(&object).filter(|name| litek8s_cli::is_name(name)).map(str::to_owned);
         let (severity, area, reason, fix) = (root.severity, root.area, root.reason, root.cure);
-        Self { key, severity, area, reason, object, namespace, message, fix, consequences }
+        Self {
+            key,
+            severity,
+            area,
+            reason,
+            object,
+            namespace,
+            message,
+            output: root.output,
+            fix,
+            consequences,
+        }
     }
 }
 
@@ -174,7 +184,7 @@ impl Watcher {
         Self { client, quotes_logs: false, evidence: None, since: BTreeMap::new() }
     }
 
-    /// Sets whether messages quote the last lines of a failing container's log. By default they do not.
+    /// Sets whether the last lines of failing containers' logs are read, for [`Problem::output`]. By default they are not.
     pub fn quote_logs(&mut self, quotes_logs: bool) {
         self.quotes_logs = quotes_logs;
     }
@@ -235,7 +245,7 @@ impl Watcher {
     async fn judge(&self, cluster: &Snapshot, evidence: &Evidence) -> Problems {
         let inquiry = Inquiry { quotes_logs: self.quotes_logs, ..Inquiry::new(cluster, Mode::ReadOnly) };
         let report = judge(&self.client, cluster, evidence, inquiry).await;
-        let mut problems = Problems::of(cluster, &evidence.kinds, report, self.quotes_logs);
+        let mut problems = Problems::of(cluster, &evidence.kinds, report);
         problems.unsettled.extend(evidence.servers.unseen_certificates());
         problems
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
+use litek8s_inspect::Quotation;
 use litek8s_inspect::objects::{last_seen, pod_condition};
 
-use crate::events::excerpt;
+use crate::events::{excerpt, with_error};
 use crate::evidence::Kinds;
 use crate::{Area, Finding, Report, Severity, Snapshot, conditions};
 
@@ -28,7 +29,8 @@ pub(crate) fn check(cluster: &Snapshot, kinds: &Kinds, report: &mut Report) {
     let mut failing = report.failing();
     for (last, event) in events.into_iter().filter(|(last, _)| cluster.now.duration_since(*last) < MAX_AGE) {
         let [kind, namespace, name] = subject(event);
-        let (reason, message) = (text(&event.reason), excerpt(text(&event.message).trim()));
+        let Quotation { summary, output } = Quotation::of(event);
+        let (reason, message) = (text(&event.reason), excerpt(summary.trim()));
         // The server deletes this Event when the file has been applied.
         if reason == "ApplyManifestFailed" && kind == "File" && namespace == "kube-system" {
             report.add(Finding::new(
@@ -50,7 +52,8 @@ pub(crate) fn check(cluster: &Snapshot, kinds: &Kinds, report: &mut Report) {
             changes.get(&object).copied().flatten() >= Some(last) || is_over(cluster, event, last);
         if !is_outdated && failing.insert(object.clone()) {
             let message = format!("{message} ({count} times, last at {last:.0})");
-            report.add(Finding::new(Severity::Warning, Area::Runtime, object, &excerpt(reason), message));
+            let finding = Finding::new(Severity::Warning, Area::Runtime, object, &excerpt(reason), message);
+            report.add(with_error(finding, output));
         }
     }
 }

@@ -10,7 +10,8 @@ use crate::tracker::Found;
 /// The most consequences that a problem lists. It only counts the others.
 const MAX_EFFECTS: usize = 3;
 
-pub(crate) fn found(problems: &Problems) -> Vec<Found> {
+/// What containers have printed is left out unless `with_output`.
+pub(crate) fn found(problems: &Problems, with_output: bool) -> Vec<Found> {
     let convert = |found: &litek8s_doctor::problems::Problem| {
         let effect =
             |effect: &litek8s_doctor::Finding| cut(&format!("{}: {}", effect.object, effect.message), 200);
@@ -22,6 +23,7 @@ pub(crate) fn found(problems: &Problems) -> Vec<Found> {
             namespace: found.namespace.clone(),
             reason: cut(&found.reason, 100),
             message: cut(&found.message, 800),
+            output: if with_output { cut(&found.output, 800) } else { String::new() },
             fix: cut(&found.fix, 500),
             effects: found.consequences.iter().take(MAX_EFFECTS).map(effect).collect(),
             omitted_effects: found.consequences.len().saturating_sub(MAX_EFFECTS),

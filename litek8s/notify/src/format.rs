@@ -111,6 +111,8 @@ fn escape_for_chat(text: &str) -> String {
 fn plain(cluster: &str, text: &Text, message: Option<&Message>, now: Timestamp) -> Value {
     let changes = message.map(|message| message.changes.as_slice()).unwrap_or_default();
     let problems = changes.iter().map(|change| {
+        let mut change = change.clone();
+        (change.problem.message, change.problem.output) = (change.problem.text(), String::new());
         let mut problem = json!(change);
         problem["status"] = json!(if change.until.is_some() { "resolved" } else { "firing" });
         problem

@@ -118,6 +118,9 @@ impl Notifier {
             self.dispatcher = Dispatcher::default();
         }
         self.spec = object.spec.clone();
+        if !self.spec.include_logs {
+            self.status.forget_output();
+        }
         let secrets = Api::<Secret>::namespaced(self.client.clone(), SECRET_NAMESPACE);
         let secret = secrets.get_opt(&self.spec.secret_name).await.context("failed to read the Secret")?;
         let data = secret.map(|secret| secret.data.unwrap_or_default());
@@ -159,7 +162,7 @@ impl Notifier {
             }
         };
         self.is_unconfirmed = problems.is_restore_unconfirmed();
-        let (found, now) = (checks::found(&problems), now());
+        let (found, now) = (checks::found(&problems, self.spec.include_logs), now());
         let has_ended = |key: &str| problems.has_ended(key);
         let observation = tracker::Observation { found, has_ended: &has_ended, now, elapsed_seconds };
         let changes = tracker::observe(&mut self.status, &self.spec, observation);
@@ -209,5 +212,17 @@ mod tests {
         assert!(notifier.lacks_space);
         let error = refused_with(403).sync().await.unwrap_err();
         assert_eq!(error.to_string(), "failed to store the status");
+    }
+
+    #[tokio::test]
+    async fn output_that_was_stored_is_not_sent_once_the_spec_no_longer_includes_logs() {
+        let problem = json!({"output": "hunter2", "state": "Reported", "since": "2026-01-01T00:00:00Z"});
+        let message = json!({"id": 1, "time": problem["since"], "changes": [problem]});
+        let mut notifier = refused_with(NO_SPACE);
+        notifier.uid = Some("u".to_owned());
+        notifier.status = serde_json::from_value(json!({"problems": [problem], "queue": [message]})).unwrap();
+        assert_eq!(notifier.status.queue[0].changes[0].problem.text(), "; hunter2");
+        notifier.sync().await.unwrap();
+        assert!(!json!(notifier.status).to_string().contains("hunter2"));
     }
 }

@@ -18,6 +18,7 @@ mod in_process;
 mod leader;
 mod object;
 mod outbox;
+mod response;
 mod sender;
 mod silence;
 mod status;

@@ -5,17 +5,18 @@ use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http::StatusCode;
 use litek8s_daemon::tls::ServerVerifier;
 use reqwest::{Client, redirect};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use tokio::time::{Instant, timeout_at};
 
 use crate::checks::cut;
 use crate::destination::CA_KEY;
 use crate::format::Request;
+use crate::response;
 
-/// For the whole request, from the DNS query to the head of the response.
+/// For the whole request, from the DNS query to the end of the response.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
@@ -62,11 +63,20 @@ impl Sender {
         let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
         let client = if is_loopback { &self.loopback } else { &self.remote };
         let sent = client.request(method, url).headers(headers.into_iter().collect()).body(body).send();
-        let Ok(response) = tokio::time::timeout(self.timeout, sent).await else {
+        let deadline = Instant::now() + self.timeout;
+        let Ok(answer) = timeout_at(deadline, sent).await else {
             return Err(format!("no response within {} s", self.timeout.as_secs()));
         };
-        let status = response.map_err(|error| describe(error, &host))?.status();
-        if status.is_success() { Ok(()) } else { Err(refusal(status)) }
+        let mut answer = answer.map_err(|error| describe(error, &host))?;
+        response::check_status(answer.status())?;
+        // A body that breaks off is no reason to send an accepted message again.
+        let mut body = Vec::new();
+        while body.len() < response::MAX_BODY
+            && let Ok(Ok(Some(chunk))) = timeout_at(deadline, answer.chunk()).await
+        {
+            body.extend_from_slice(&chunk);
+        }
+        response::check_body(&body)
     }
 }
 
@@ -86,16 +96,6 @@ fn describe(error: reqwest::Error, host: &str) -> String {
         ""
     };
     format!("the request failed: {cause}{advice}")
-}
-
-fn refusal(status: StatusCode) -> String {
-    let advice = match status.as_u16() {
-        300..=399 => "; redirects are not followed, so use the final URL",
-        401 | 403 => "; check the token",
-        400 | 404 | 405 | 410 | 415 | 422 => "; check the URL and the format",
-        _ => "",
-    };
-    format!("the receiver answered {status}{advice}")
 }
 
 #[cfg(test)]
@@ -136,6 +136,10 @@ mod tests {
                 "check the token",
             ),
             (answered("http", "HTTP/1.1 302 Found\r\nlocation: /hunter2\r\n\r\n").await, "use the final URL"),
+            (
+                answered("http", "HTTP/1.1 200 OK\r\ncontent-length: 14\r\n\r\nOK (not found)").await,
+                "does not know this check",
+            ),
             (answered("http", "hunter2\r\n\r\n").await, "the request failed"),
             (answered("https", "HTTP/1.1 400 Bad Request\r\n\r\n").await, "the request failed"),
         ] {

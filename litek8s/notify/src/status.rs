@@ -30,6 +30,13 @@ impl Status {
     pub(crate) fn of(object: &Notification) -> Self {
         serde_json::to_value(&object.status).and_then(serde_json::from_value).unwrap_or_default()
     }
+
+    /// Removes what containers have printed from the problems and from the messages that wait.
+    pub(crate) fn forget_output(&mut self) {
+        let tracked = self.problems.iter_mut().map(|tracked| &mut tracked.problem);
+        let waiting = self.queue.iter_mut().flat_map(|it| &mut it.changes).map(|change| &mut change.problem);
+        tracked.chain(waiting).for_each(|problem| problem.output.clear());
+    }
 }
 
 /// A root cause, as `litek8s doctor` describes it.
@@ -44,10 +51,21 @@ pub(crate) struct Problem {
     pub(crate) namespace: Option<String>,
     pub(crate) reason: String,
     pub(crate) message: String,
+    /// What a container has printed. Empty unless the spec has `includeLogs`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) output: String,
     pub(crate) fix: String,
     /// The first few of its consequences, one line each.
     pub(crate) effects: Vec<String>,
     pub(crate) omitted_effects: usize,
+}
+
+impl Problem {
+    /// The message with the output.
+    pub(crate) fn text(&self) -> String {
+        let separator = if self.output.is_empty() { "" } else { "; " };
+        [&self.message, separator, &self.output].concat()
+    }
 }
 
 /// The most severe first.

@@ -59,10 +59,10 @@ pub(crate) async fn read(
             requests.push(Box::pin(async move {
                 let lines = repeated(&request::text(client, &path).await.ok()?)?;
                 let message =
-                    format!("the pod is ready, but container {} keeps logging: \"{lines}\"", log.container);
+                    format!("the pod is ready, but container {} keeps logging errors", log.container);
                 let fix = read_log(pod, &format!(" -c {}", log.container));
-                let log = Some(Log { last_lines: lines, ..log });
-                Some(Problem { finding: finding(pod, ERRORS_LOGGED, message, fix), log })
+                let finding = finding(pod, ERRORS_LOGGED, message, fix).quoting("the last ones are", &lines);
+                Some(Problem { finding, log: Some(Log { last_lines: lines, ..log }) })
             }));
         }
     }

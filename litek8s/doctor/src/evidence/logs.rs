@@ -37,7 +37,7 @@ pub(crate) async fn quote(client: &Client, report: &mut Report) {
         let lines = last_lines(&text.unwrap_or_default());
         let finding = report.findings.iter_mut().find(|found| found.object == object);
         if let (Some(finding), Some(log), false) = (finding, report.logs.get_mut(&object), lines.is_empty()) {
-            finding.message = format!("{}; the log ends with: \"{lines}\"", finding.message);
+            *finding = finding.clone().quoting("the log ends with", &lines);
             log.last_lines = lines;
         }
     }

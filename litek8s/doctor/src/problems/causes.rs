@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use litek8s_inspect::objects::{container_statuses, containers, is_pod_ready, node_condition, title};
+use litek8s_inspect::objects::{container_statuses, is_pod_ready, node_condition, title};
 use litek8s_podspec::matches_node;
 
 use super::keys::{parts, pod, workload};
@@ -129,20 +129,4 @@ impl<'a> Causes<'a> {
 fn pressed(cluster: &Snapshot, node: &str, kind: &str) -> Option<String> {
     let node = cluster.nodes.named("", node)?;
     node_condition(node, kind).filter(|found| found.status == "True").map(|_| title(node))
-}
-
-/// Removes a container's last words from a finding if its node has taken them from its log.
-pub(super) fn remove_log(cluster: &Snapshot, finding: &mut Finding) {
-    let Some(pod) = pod(cluster, &finding.object) else { return };
-    for status in container_statuses(pod) {
-        let is_from_log = containers(pod).any(|container| {
-            container.name == status.name
-                && container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError")
-        });
-        let last = status.last_state.as_ref().and_then(|state| state.terminated.as_ref());
-        let words = last.and_then(|ended| ended.message.as_deref()?.lines().last()).filter(|_| is_from_log);
-        if let Some(rest) = words.and_then(|words| finding.message.strip_suffix(&format!(": {words}"))) {
-            finding.message = rest.to_owned();
-        }
-    }
 }

@@ -22,7 +22,8 @@ fn evaluate(cluster: &Snapshot, kinds: &Kinds) -> Problems {
     crate::backups::check(cluster, &mut report);
     crate::recovery::check(cluster, &mut report);
     crate::conditions::check(kinds, cluster.now, &mut report);
-    Problems::of(cluster, kinds, report, false)
+    crate::repeated_events::check(cluster, kinds, &mut report);
+    Problems::of(cluster, kinds, report)
 }
 
 fn keys_of(problems: &Problems) -> Vec<&str> {
@@ -228,15 +229,40 @@ fn what_was_not_checked_has_not_ended() {
 }
 
 #[test]
-fn a_termination_message_that_was_taken_from_the_log_is_not_quoted() {
-    let mut container = waiting("CrashLoopBackOff");
-    container["lastState"] =
-        json!({"terminated": {"exitCode": 1, "reason": "Error", "message": "password=x"}});
-    for (policy, is_quoted) in [("File", true), ("FallbackToLogsOnError", false)] {
-        let mut pod = replica("web-1-a", "a", OLD, container.clone());
-        pod["spec"]["containers"][0]["terminationMessagePolicy"] = policy.into();
-        let problems = problems_of(&with_pods(json!([pod])));
-        assert_eq!(problems.found[0].reason, "CrashLoopBackOff");
-        assert_eq!(format!("{problems:?}").contains("password=x"), is_quoted, "{problems:?}");
+fn what_a_container_has_printed_is_only_in_the_output() {
+    let ended = |code: i32, reason: &str, message: &str| {
+        let mut container = waiting("CrashLoopBackOff");
+        container["lastState"] =
+            json!({"terminated": {"exitCode": code, "reason": reason, "message": message}});
+        container
+    };
+    let refused = |reason: &str| json!({"state": {"waiting": {"reason": reason, "message": "hunter2"}}});
+    let unready = || running(OLD, false);
+    for (container, reason, event) in [
+        (ended(1, "Error", "hunter2"), "", ""),
+        (ended(128, "StartError", "no program `db -p hunter2`"), "", ""),
+        (ended(137, "Error", ""), "FailedPostStartHook", "PostStart hook failed: hunter2"),
+        (ended(137, "Error", ""), "Unhealthy", "Liveness probe failed: hunter2"),
+        (ended(143, "Error", ""), "Unhealthy", "Startup probe failed: first line\nhunter2"),
+        (refused("RunContainerError"), "", ""),
+        (refused("CreateContainerError"), "", ""),
+        (refused("PostStartHookError"), "", ""),
+        (unready(), "Unhealthy", "Readiness probe failed: hunter2"),
+        (unready(), "Unhealthy", "Startup probe failed: hunter2"),
+        (unready(), "Unhealthy", "Liveness probe errored: hunter2"),
+        (unready(), "FailedPreStopHook", "hunter2"),
+        (running(OLD, true), "ProbeWarning", "Liveness probe warning: Response body: hunter2"),
+    ] {
+        let mut pod = replica("web-1-a", "a", OLD, container);
+        pod["metadata"]["uid"] = "p".into();
+        pod["status"]["conditions"][0]["lastTransitionTime"] = OLD.into();
+        let mut cluster = with_pods(json!([pod]));
+        cluster.warnings = all(json!([{"metadata": {}, "reason": reason, "message": event, "count": 9,
+            "involvedObject": {"kind": "Pod", "namespace": "n", "name": "web-1-a", "uid": "p"},
+            "firstTimestamp": MINUTES_AGO, "lastTimestamp": "2026-01-01T00:59:59Z"}]));
+        let mut problems = problems_of(&cluster).found;
+        let problem = problems.iter_mut().find(|problem| problem.output.contains("hunter2"));
+        problem.unwrap_or_else(|| panic!("{pod} {event}")).output.clear();
+        assert!(!format!("{problems:?}").contains("hunter2"), "{problems:?}");
     }
 }

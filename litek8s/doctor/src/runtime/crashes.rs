@@ -2,12 +2,13 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use litek8s_inspect::Quotation;
 use litek8s_inspect::objects::{container_problem, containers};
 
 use super::mounts::mount_of;
 use super::pods::{GRACE, finding, read_log};
 use super::{failed_probes, start_faults};
-use crate::events::Warnings;
+use crate::events::{Warnings, excerpt, with_error};
 use crate::inspections::{Explanation, Inspection};
 use crate::report::Problem;
 use crate::report::log::Log;
@@ -20,8 +21,8 @@ enum Cause<'a> {
     MemoryLimit,
     NodeMemory,
     NotStarted,
-    /// With the failure of the probe or hook.
-    Killed(&'a str),
+    /// With the reason and the message of the Event about the probe or hook.
+    Killed(&'a str, &'a str),
     Finished,
     /// Only its log says why.
     Program,
@@ -46,27 +47,35 @@ pub(super) fn keeps_ending(
     if container_problem(container).is_none() && !(is_running && is_recent && repeats) {
         return None;
     }
-    let said = last.message.as_deref().and_then(|message| message.lines().last());
+    let said = last.message.as_deref().and_then(|message| message.lines().last()).unwrap_or_default();
     let cause = match (reason, probe) {
         ("OOMKilled", _) if has_memory_limit(pod, &container.name) => Cause::MemoryLimit,
         ("OOMKilled", _) => Cause::NodeMemory,
         ("StartError", _) => Cause::NotStarted,
-        (_, Some((_, failure))) => Cause::Killed(failure),
+        (_, Some((event, failure))) => Cause::Killed(event, failure),
         ("Completed", None) => Cause::Finished,
         (_, None) => Cause::Program,
     };
     let logs = read_log(pod, &format!(" -c {} --previous", container.name));
-    let has_log = matches!(cause, Cause::Killed(_) | Cause::Finished | Cause::Program);
+    let has_log = matches!(cause, Cause::Killed(..) | Cause::Finished | Cause::Program);
     let with_fix = |fix: &str| Explanation { evidence: None, fix: Some(fix.to_owned()) };
+    let (mut error, mut last_words) = ("", "");
     let (words, explanation) = match cause {
         Cause::MemoryLimit => (None, with_fix("raise the container's resources.limits.memory")),
         Cause::NodeMemory => (
             Some("the container has no memory limit, so its node ran out of memory"),
             with_fix("set resources.requests.memory to the amount that the container needs"),
         ),
-        Cause::NotStarted => (said, start_faults::of_refusal(pod, &container.name, facts)),
-        Cause::Killed(failure) => {
-            (Some(failure), failed_probes::explain(spec_of(pod, &container.name), failure, facts, true))
+        Cause::NotStarted => {
+            error = said;
+            (None, start_faults::of_refusal(pod, &container.name, facts))
+        }
+        Cause::Killed(event, failure) => {
+            let Quotation { summary, output } = Quotation::of_pod(event, failure);
+            error = output;
+            // The explanation says that a hook fails.
+            let summary = (event != "FailedPostStartHook").then_some(summary);
+            (summary, failed_probes::explain(spec_of(pod, &container.name), failure, facts, true))
         }
         Cause::Finished => (
             Some("its program has ended, but the pod needs one that keeps running in the foreground"),
@@ -74,14 +83,12 @@ pub(super) fn keeps_ending(
         ),
         Cause::Program => match start_faults::of_program(pod, &container.name, facts) {
             Some(explanation) => (None, explanation),
-            // A shell's status for a command that it may not execute.
-            None => (
-                said,
-                Explanation {
-                    evidence: None,
-                    fix: mode_fix(pod, &container.name).filter(|_| last.exit_code == 126),
-                },
-            ),
+            None => {
+                last_words = said;
+                // A shell's status for a command that it may not execute.
+                let fix = mode_fix(pod, &container.name).filter(|_| last.exit_code == 126);
+                (None, Explanation { evidence: None, fix })
+            }
         },
     };
     let words = words.map(|text| format!(": {text}")).unwrap_or_default();
@@ -89,7 +96,8 @@ pub(super) fn keeps_ending(
         format!("container {} exited with code {} ({reason}){words}", container.name, last.exit_code);
     let (message, fix) = (explanation.after(&message), explanation.fix.or(has_log.then_some(logs)));
     let log = has_log.then(|| Log::of_ended(pod, container));
-    Some(Problem { finding: finding(pod, "CrashLoopBackOff", message, fix.unwrap_or_default()), log })
+    let finding = with_error(finding(pod, "CrashLoopBackOff", message, fix.unwrap_or_default()), error);
+    Some(Problem { finding: finding.quoting("the termination message is", &excerpt(last_words)), log })
 }
 
 pub(super) fn spec_of<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {

@@ -4,6 +4,7 @@
 use k8s_openapi::api::core::v1::{Container, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::start_faults::without_arguments;
 use crate::inspections::{Explanation, Inspection};
 
 /// How rustls and Go's TLS client report an answer in plain text.
@@ -56,6 +57,7 @@ fn of_probe(
         let program = exec.command.as_ref()?.first()?;
         return facts.containers.get(&container.name)?.missing_probe_programs.contains(program).then(|| {
             let fix = "correct the probe's command, which must be a program in the image";
+            let program = without_arguments(program);
             Explanation::new(format!("neither the image nor a volume has the program {program}"), fix)
         });
     }

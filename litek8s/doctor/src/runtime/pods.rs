@@ -10,7 +10,7 @@ use litek8s_inspect::objects::{
 use super::crashes::keeps_ending;
 use super::waiting::not_ready;
 use super::{placement, start_faults};
-use crate::events::{RESTORE_COMMAND, VOLUME_COMMAND, Warnings, fix_for, mentions};
+use crate::events::{RESTORE_COMMAND, VOLUME_COMMAND, Warnings, fix_for, mentions, with_error};
 use crate::inspections::Inspection;
 use crate::report::Problem;
 use crate::report::log::Log;
@@ -145,6 +145,7 @@ fn cannot_start(
             cure,
         ));
     }
+    let not_started = format!("container {} could not be started", container.name);
     let cure = match reason {
         "CrashLoopBackOff" => return None,
         "ErrImageNeverPull" => "import the image on the pod's node, or change imagePullPolicy".to_owned(),
@@ -154,10 +155,13 @@ fn cannot_start(
             .to_owned(),
         "RunContainerError" => {
             let cause = start_faults::of_refusal(pod, &container.name, facts);
-            let message = cause.after(&format!("container {}: {message}", container.name));
-            return Some(finding(pod, reason, message, cause.fix.unwrap_or_default()));
+            let found = finding(pod, reason, cause.after(&not_started), cause.fix.unwrap_or_default());
+            return Some(with_error(found, message));
         }
-        _ => setup_fix(pod, message),
+        // The kubelet's own words about the objects that the pod refers to.
+        "CreateContainerConfigError" => setup_fix(pod, message),
+        // A hook's output, or a runtime's error, which repeats the command or the variable that it refuses.
+        _ => return Some(with_error(finding(pod, reason, not_started, setup_fix(pod, message)), message)),
     };
     Some(finding(pod, reason, format!("container {}: {message}", container.name), cure))
 }

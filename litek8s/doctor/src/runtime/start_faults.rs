@@ -31,8 +31,8 @@ pub(super) fn of_program(pod: &Pod, container: &str, facts: Inspection<'_>) -> O
     let ContainerFacts { program, fault, .. } = facts.ok()?.containers.get(container)?;
     let volume = |path: &str| mount_of(pod, spec, path).map_or("", |(_, volume)| volume.name.as_str());
     Some(match fault.as_ref()? {
-        StartFault::Missing if program.contains(' ') => Explanation::new(
-            format!("the image has no program \"{program}\""),
+        StartFault::Missing if program.contains(char::is_whitespace) => Explanation::new(
+            format!("the image has no program \"{}\"", without_arguments(program)),
             "correct the container's command: each of its words must be an item of the list",
         ),
         StartFault::Missing => Explanation::new(
@@ -85,6 +85,13 @@ pub(super) fn of_program(pod: &Pod, container: &str, facts: Inspection<'_>) -> O
     })
 }
 
+/// A whole command line in the place of a program can have a password among its arguments.
+pub(super) fn without_arguments(program: &str) -> String {
+    program
+        .split_once(char::is_whitespace)
+        .map_or_else(|| program.to_owned(), |(first, _)| format!("{first} …"))
+}
+
 /// A `subPath` that the volume lacks becomes a directory.
 fn sub_path_fix(pod: &Pod, container: &Container, path: &str) -> Option<String> {
     let (mount, volume) = mount_of(pod, container, path)?;
@@ -124,6 +131,10 @@ mod tests {
         for fault in [json!(null), json!({"kind": "ofALaterRelease"})] {
             assert_eq!(of_refusal(&pod("1Gi"), "c", Ok(&facts(fault))), Explanation::default());
         }
+        let one_word =
+            json!({"containers": {"c": {"program": "db -p hunter2", "fault": {"kind": "missing"}}}});
+        let one_word = of_refusal(&pod("1Gi"), "c", Ok(&from_value(one_word).unwrap()));
+        assert_eq!(one_word.evidence.unwrap(), "the image has no program \"db …\"");
         assert_eq!(of_refusal(&pod("1Gi"), "c", Err("no answer")), Explanation::not_checked("no answer"));
         assert!(of_refusal(&pod("128m"), "c", Err("no answer")).fix.unwrap().contains("mebibytes"));
     }

@@ -2,12 +2,13 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use litek8s_inspect::Quotation;
 use litek8s_inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition};
 
 use super::crashes::spec_of;
 use super::failed_probes;
 use super::pods::{GRACE, finding, mount_fix, read_log, setup_fix};
-use crate::events::Warnings;
+use crate::events::{Warnings, with_error};
 use crate::inspections::Inspection;
 use crate::report::Problem;
 use crate::report::log::Log;
@@ -36,15 +37,16 @@ pub(super) fn not_ready(
         return None;
     }
     let probe = |event: &str| {
-        let (_, failure) = warnings.newest(&pod.metadata, &[event])?;
+        let (reason, failure) = warnings.newest(&pod.metadata, &[event])?;
+        let Quotation { summary, output } = Quotation::of_pod(reason, failure);
         // The Event's message does not say which container has failed.
         let running = Vec::from_iter(unready.iter().filter(|one| started(one).is_some()));
         let container =
             running.first().filter(|_| running.len() == 1).and_then(|one| spec_of(pod, &one.name));
         let cause = failed_probes::explain(container, failure, facts, false);
-        let (message, cure) = (cause.after(failure), cause.fix.unwrap_or_else(|| read_log(pod, "")));
+        let (message, cure) = (cause.after(summary), cause.fix.unwrap_or_else(|| read_log(pod, "")));
         let log = unready.iter().find(|one| started(one).is_some()).map(|one| Log::of(pod, &one.name));
-        Some(Problem { finding: finding(pod, "PodNotReady", message, cure), log })
+        Some(Problem { finding: with_error(finding(pod, "PodNotReady", message, cure), output), log })
     };
     let warned = if container_statuses(pod).any(|container| container.container_id.is_some()) {
         probe("Readiness probe")
@@ -62,11 +64,14 @@ pub(super) fn not_ready(
     }
     probe("Startup probe").or_else(|| running_init_container(pod)).or_else(|| {
         let warning = warnings.newest_since(&pod.metadata, &[""], Some(since));
-        let warning = warning.map(|(reason, words)| format!("; the last warning was {reason}: {words}"));
+        let warning = warning.map(|(reason, words)| (reason, Quotation::of_pod(reason, words)));
+        let output = warning.map_or("", |(_, words)| words.output);
+        let warning =
+            warning.map(|(reason, words)| format!("; the last warning was {reason}: {}", words.summary));
         let message = format!("the pod has not been ready since {since:.0}{}", warning.unwrap_or_default());
         let log = unready.iter().find(|one| started(one).is_some()).map(|one| Log::of(pod, &one.name));
         let finding = finding(pod, "PodNotReady", message, setup_fix(pod, "")).following(claims::of(pod));
-        Some(Problem { finding, log })
+        Some(Problem { finding: with_error(finding, output), log })
     })
 }
 

@@ -100,7 +100,7 @@ fn paragraph(change: &Change) -> String {
 
 /// What was observed, what to do, and what follows from it.
 pub(super) fn description(problem: &Problem) -> String {
-    let mut lines = vec![problem.message.clone()];
+    let mut lines = vec![problem.text()];
     lines.extend((!problem.fix.is_empty()).then(|| format!("Fix: {}", problem.fix)));
     lines.extend(problem.effects.iter().map(|effect| format!("Effect: {effect}")));
     lines.extend(
