@@ -13,6 +13,8 @@ interface Routes {
   restore_points: { points: RestorePoint[]; gaps: string[] };
   logs: string;
   manifest: string;
+  /** The text behind a placeholder. */
+  value: string;
   /** `time` is in Unix microseconds. */
   log_search: { lines: { time: number; source: string; text: string }[]; searched: number; gaps: string[] };
   servers: { servers: Server[] };
@@ -121,6 +123,7 @@ interface ClusterEvent {
   warning: boolean;
   reason: string;
   message: string;
+  output: string;
   count: number;
   object: string;
 }
@@ -185,7 +188,7 @@ interface Claim extends Row {
   class: string | null;
   capacity: string | null;
   volume: string | null;
-  backup: { state: "complete"; time: string } | { state: "none" | "excluded" | "unknown" | "damaged" | "repositoryMissing" | "notCovered" } | null;
+  backup: { state: "complete" | "sameDisk"; time: string } | { state: "none" | "excluded" | "unknown" | "damaged" | "repositoryMissing" | "notCovered" } | null;
 }
 
 interface ChainLink {
@@ -239,6 +242,7 @@ interface Finding {
   object: string;
   reason: string;
   message: string;
+  output?: string;
   cure: string;
   effects?: Finding[];
 }

@@ -29,14 +29,14 @@ const ENDPOINTS: [(&str, &str); 2] = [("node-1", "192.0.2.1"), ("node-2", "192.0
 const MARKUP: &str = "</pre><b id=injected>bold</b>&amp;";
 
 /// A running `litek8s ui`.
-struct Page {
+pub(crate) struct Page {
     process: Background,
     url: String,
     log: tempfile::NamedTempFile,
 }
 
 impl Page {
-    fn start(cluster: &Cluster, kubeconfig: &Path, context: &str) -> Result<Self> {
+    pub(crate) fn start(cluster: &Cluster, kubeconfig: &Path, context: &str) -> Result<Self> {
         let output = tempfile::NamedTempFile::new()?;
         let mut command = Command::new(cluster.program());
         command.args(["ui", "--no-open", "--context", context]).env("KUBECONFIG", kubeconfig);
@@ -47,6 +47,25 @@ impl Page {
             Ok(std::fs::read_to_string(output.path())?.strip_suffix('\n').context("no line yet")?.to_owned())
         })?;
         Ok(Self { process, url, log })
+    }
+
+    /// The reply of a route below `/api/`.
+    pub(crate) fn get(&self, route: &str) -> Result<String> {
+        let (host, secret) = self.parts()?;
+        let mut curl = Command::new("curl");
+        curl.args([
+            "-sS",
+            "--fail-with-body",
+            "--noproxy",
+            "*",
+            "--max-time",
+            "60",
+            "--oauth2-bearer",
+            secret,
+        ]);
+        let output = curl.arg(format!("http://{host}/api/{route}")).output()?;
+        ensure!(output.status.success(), "{route}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// The host with its port, and the secret.
@@ -174,6 +193,7 @@ fn markup_stays_text(browser: &mut Chromium) -> Result<()> {
     browser.sees("h1", MARKUP)?;
     browser.click("nav a", "Workloads")?;
     browser.click("a.name", "default/shout")?;
+    browser.click(".pairs dd button", "Show")?;
     for selector in ["pre.log", ".events p", ".pairs dd"] {
         browser.sees(selector, MARKUP)?;
     }

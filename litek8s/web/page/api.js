@@ -38,7 +38,7 @@ export function takeSecret() {
  * @returns {Answer<Routes[Route]>}
  */
 export function use(route, seconds, parameters = {}, varying = () => ({})) {
-  const key = `${route} ${new URLSearchParams(parameters)}`;
+  const key = keyOf(route, parameters);
   let subscription = subscriptions.get(key);
   if (!subscription) {
     subscription = { answer: {}, text: "", used: true, abort: new AbortController() };
@@ -47,6 +47,23 @@ export function use(route, seconds, parameters = {}, varying = () => ({})) {
   }
   subscription.used = true;
   return subscription.answer;
+}
+
+/** @param {keyof Routes} route @param {Record<string, string>} parameters */
+function keyOf(route, parameters) {
+  return `${route} ${new URLSearchParams(parameters)}`;
+}
+
+/** Whether there is such a subscription. @param {keyof Routes} route @param {Record<string, string>} parameters */
+export function isUsed(route, parameters) {
+  return subscriptions.has(keyOf(route, parameters));
+}
+
+/** Ends one subscription. @param {keyof Routes} route @param {Record<string, string>} parameters */
+export function drop(route, parameters) {
+  const key = keyOf(route, parameters);
+  subscriptions.get(key)?.abort.abort();
+  subscriptions.delete(key);
 }
 
 /** Ends the subscriptions that the last drawing did not use. */

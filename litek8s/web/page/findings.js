@@ -2,7 +2,7 @@
 
 import { use } from "./api.js";
 import { h } from "./dom.js";
-import { pill, withCode } from "./parts.js";
+import { pill, printed, withCode } from "./parts.js";
 
 /** @type {Record<Finding["severity"], Tone>} */
 export const SEVERITY_TONES = { error: "bad", warning: "warn", unchecked: "idle" };
@@ -24,14 +24,16 @@ export function findingsAbout(object) {
 
 /** @param {Finding[]} findings @param {number} maxEffects */
 export function findingList(findings, maxEffects = 2) {
-  const item = (/** @type {Finding} */ { severity, object, reason, message, cure, effects = [] }) =>
+  const effect = (/** @type {Finding} */ { object, message, output }) =>
+    h("p.effect", {}, h("strong", {}, object), `: ${message}`, printed(output));
+  const item = (/** @type {Finding} */ { severity, object, reason, message, output, cure, effects = [] }) =>
     h(
       "li",
       {},
       h("div.line", {}, pill(SEVERITY_TONES[severity], severity), h("strong", {}, object), h("span.muted", {}, reason)),
       // It may quote a pod, whose words must not look like a command that we suggest.
-      h("p", {}, message),
-      effects.slice(0, maxEffects).map((one) => h("p.effect", {}, h("strong", {}, one.object), `: ${one.message}`)),
+      h("p", {}, message, printed(output)),
+      effects.slice(0, maxEffects).map(effect),
       maxEffects > 0 && effects.length > maxEffects && h("p.effect", {}, `and ${effects.length - maxEffects} more`),
       cure && h("p.cure", {}, withCode(cure)),
     );

@@ -2,6 +2,7 @@
 
 import { use } from "./api.js";
 import { h } from "./dom.js";
+import { withHidden } from "./hidden.js";
 import { when } from "./parts.js";
 import { change, parameter } from "./route.js";
 
@@ -10,10 +11,7 @@ export function manifest(kind, namespace, name) {
   const open = parameter("yaml") === "open";
   const ontoggle = (/** @type {Event & { target: HTMLDetailsElement }} */ event) =>
     change({ yaml: event.target.open ? "open" : "" });
-  const draw = (/** @type {string} */ text) => [
-    h("p.empty", {}, "Values that look like credentials are hidden."),
-    h("pre.code", { tabindex: 0, "aria-label": "YAML" }, text),
-  ];
+  const draw = (/** @type {string} */ text) => h("pre.code", { tabindex: 0, "aria-label": "YAML" }, withHidden(text));
   return h(
     "details.block",
     { key: "yaml", open: open ? "" : undefined, ontoggle },

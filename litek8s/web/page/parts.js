@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { age, quantity } from "./format.js";
+import { withHidden } from "./hidden.js";
 import { change, changed, parameter, to } from "./route.js";
 
 /** @param {Tone} tone @param {Child} text */
@@ -150,9 +151,14 @@ export function missing(all, kind) {
   );
 }
 
+/** What a container has printed, after a message. @param {string} [placeholder] */
+export function printed(placeholder) {
+  return placeholder && [" ", withHidden(placeholder, "Show output")];
+}
+
 /** @param {ClusterEvent[]} all @param {string} none */
 export function events(all, none) {
-  const item = (/** @type {ClusterEvent} */ { time, warning, reason, message, count, object }) =>
+  const item = (/** @type {ClusterEvent} */ { time, warning, reason, message, output, count, object }) =>
     h(
       "li",
       { class: warning ? "warn" : "idle" },
@@ -163,7 +169,7 @@ export function events(all, none) {
         h("span.muted.grow", {}, object, count > 1 && ` ×${count}`),
         h("time", {}, age(time)),
       ),
-      h("p", {}, message),
+      h("p", {}, message, printed(output)),
     );
   return all.length ? h("ol.events", {}, all.map(item)) : empty(none);
 }
@@ -171,7 +177,7 @@ export function events(all, none) {
 /** The Events, labels and annotations of an object. @param {Answer<Details>} answer */
 export function details(answer) {
   const folded = (/** @type {string} */ title, /** @type {Labels} */ map) => {
-    const pairs = Object.entries(map).map(([key, value]) => [h("dt", {}, key), h("dd", {}, value)]);
+    const pairs = Object.entries(map).map(([key, value]) => [h("dt", {}, key), h("dd", {}, withHidden(value))]);
     const summary = h("summary", {}, title, h("span.muted", {}, ` ${pairs.length}`));
     return pairs.length > 0 && h("details.block", { key: title }, summary, h("dl.pairs", {}, pairs));
   };

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use kube::Client;
 use litek8s_daemon::servers::SERVERS_PATH;
-use litek8s_doctor::{Diagnosis, Mode};
+use litek8s_doctor::{Diagnosis, Mode, Report};
 use litek8s_inspect::{Network, NodeState, Scope, Snapshot, request};
 use serde_json::Value;
 
 use crate::connect::Target;
+use crate::hidden::Hidden;
 use crate::log_search::LogSearch;
 use crate::manifest;
 use crate::memo::Memo;
@@ -34,6 +35,7 @@ pub(crate) struct Api {
     client: Client,
     target: Target,
     objects: Shared,
+    hidden: Hidden,
     diagnosis: Memo<Arc<Diagnosis>>,
     latest_diagnosis: Mutex<Option<Arc<Diagnosis>>>,
     network: Memo,
@@ -47,6 +49,7 @@ impl Api {
             client,
             target,
             objects,
+            hidden: Hidden::default(),
             diagnosis: Memo::new(MAX_AGE),
             latest_diagnosis: Mutex::default(),
             network: Memo::new(MAX_AGE),
@@ -59,15 +62,19 @@ impl Api {
     pub(crate) async fn answer(&self, route: &str, query: &str) -> Result<Bytes, Failure> {
         let query = Query::parse(query);
         match route {
-            "cluster" => json(&view::cluster(&self.objects.read(), &self.target)),
+            "cluster" => json(&view::cluster(&self.objects.read(), &self.target, &self.hidden)),
             "workloads" => json(&view::workloads::workloads(&self.objects.read())),
             "details" => {
-                let (kind, namespace, name) = (query.get("kind"), query.get("namespace"), query.get("name"));
-                json(&view::details::details(&self.objects.read(), kind, namespace, name))
+                let object = [query.get("kind"), query.get("namespace"), query.get("name")];
+                json(&view::details::details(&self.objects.read(), object, &self.hidden))
             }
             "manifest" => {
                 let path = manifest::path(query.get("kind"), query.get("namespace"), query.get("name"))?;
-                json(&manifest::yaml(request::json(&self.client, &path).await?)?)
+                json(&manifest::yaml(request::json(&self.client, &path).await?, &self.hidden)?)
+            }
+            "value" => {
+                let gone = || Failure::new(Cause::NotFound, "this value is out of date; reload the page");
+                json(&self.hidden.reveal(query.get("id")).ok_or_else(gone)?)
             }
             "log_search" => {
                 let workload = [query.get("kind"), query.get("namespace"), query.get("name")];
@@ -76,10 +83,10 @@ impl Api {
             }
             "policy" => self.policy(&query).await,
             "placements" => self.placements().await,
-            "findings" => json(&self.diagnosis().await?.report()),
+            "findings" => self.report(&self.diagnosis().await?.report()),
             "chain" => {
                 let report = self.diagnosis().await?.follow(query.get("namespace"), query.get("target"));
-                json(&report.map_err(|error| Failure::new(Cause::NotFound, error))?)
+                self.report(&report.map_err(|error| Failure::new(Cause::NotFound, error))?)
             }
             "inventory" => {
                 let diagnosis = self.diagnosis().await?;
@@ -102,6 +109,12 @@ impl Api {
             "metric_names" => self.get(&format!("{PROMETHEUS}/label/__name__/values")).await,
             _ => Err(Failure::new(Cause::NotFound, "no such route")),
         }
+    }
+
+    fn report(&self, report: &Report) -> Result<Bytes, Failure> {
+        let mut report = serde_json::to_value(report).map_err(Failure::unavailable)?;
+        self.hidden.in_report(&mut report);
+        json(&report)
     }
 
     async fn get(&self, path: &str) -> Result<Bytes, Failure> {

@@ -14,6 +14,7 @@ const FILES: &[(&str, &str)] = files![
     "dom.js",
     "findings.js",
     "format.js",
+    "hidden.js",
     "icon.svg",
     "index.html",
     "main.js",

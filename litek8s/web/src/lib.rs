@@ -9,6 +9,7 @@ mod assets;
 mod browser;
 mod connect;
 mod guard;
+mod hidden;
 mod log_search;
 mod manifest;
 mod memo;

@@ -1,7 +1,8 @@
-//! One object as YAML, without the values that look like credentials. Pure.
+//! One object as YAML, with placeholders for its literal values.
 
 use serde_json::Value;
 
+use crate::hidden::Hidden;
 use crate::reply::{Cause, Failure};
 
 /// The kinds that the page shows, with their API paths. Secrets and ConfigMaps are not among them.
@@ -20,22 +21,24 @@ const KINDS: [(&str, &str, &str); 11] = [
 ];
 /// It repeats the whole object as one string.
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// Parts of the names of variables, flags, headers and annotations that hold credentials.
-const SECRET_WORDS: [&str; 12] = [
-    "pass",
-    "pwd",
-    "secret",
-    "token",
-    "key",
-    "credential",
-    "auth",
-    "cookie",
-    "salt",
-    "dsn",
-    "webhook",
-    "private",
+/// The fields of these kinds in which people or programs write free text, wherever they are. The other strings are names,
+/// references, addresses, quantities and Kubernetes' own words.
+const LITERALS: [&str; 7] = [
+    "annotations",
+    "userAnnotations",
+    "volumeAttributes",
+    "command",
+    "args",
+    // Of a variable, a header, a sysctl or an option.
+    "value",
+    // Of a gitRepo volume.
+    "repository",
 ];
-const HIDDEN: &str = "(hidden)";
+/// Likewise, with the field that they are in.
+const NESTED_LITERALS: [[&str; 2]; 4] =
+    [["httpGet", "path"], ["flexVolume", "options"], ["terminated", "message"], ["waiting", "message"]];
+/// Their values have the syntax of labels, and objects are selected by them.
+const LABELS: [&str; 6] = ["labels", "matchLabels", "nodeSelector", "selector", "taints", "tolerations"];
 
 pub(crate) fn path(kind: &str, namespace: &str, name: &str) -> Result<String, Failure> {
     let known = KINDS.iter().find(|(known, ..)| *known == kind);
@@ -51,57 +54,40 @@ pub(crate) fn path(kind: &str, namespace: &str, name: &str) -> Result<String, Fa
     Ok(format!("/{api}{scope}/{plural}/{name}"))
 }
 
-pub(crate) fn yaml(mut object: Value) -> Result<String, Failure> {
+pub(crate) fn yaml(mut object: Value, hidden: &Hidden) -> Result<String, Failure> {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
     }
-    hide(&mut object);
+    let uid = object["metadata"]["uid"].to_string();
+    hide_literals(&mut object, "", &uid, hidden);
     serde_saphyr::to_string(&object).map_err(Failure::unavailable)
 }
 
-fn is_secret_name(name: &str) -> bool {
-    let name = name.to_lowercase();
-    SECRET_WORDS.iter().any(|word| name.contains(word))
-}
-
-/// Whether a text has `password=…`, `token: …` or `--secret …`, or a URL with a password.
-fn has_secret(text: &str) -> bool {
-    let has_login =
-        |rest: &str| rest.split(['/', ' ']).next().and_then(|host| host.split_once('@')).is_some();
-    let mut names = text.split_inclusive(['=', ':']).filter(|part| part.ends_with(['=', ':']));
-    let mut flags = text.split_whitespace().rev().skip(1).filter(|word| word.starts_with('-'));
-    text.split("://").skip(1).any(has_login)
-        || names.any(|part| part.split_whitespace().next_back().is_some_and(is_secret_name))
-        || flags.any(is_secret_name)
-}
-
-/// Hides values where people write credentials: in variables, headers, command lines and annotations.
-fn hide(value: &mut Value) {
-    let hide_if = |value: &mut Value, is_secret: bool| {
-        if value.as_str().is_some_and(|text| is_secret || has_secret(text)) {
-            *value = HIDDEN.into();
-        }
-    };
-    value.as_array_mut().into_iter().flatten().for_each(hide);
-    let is_secret = value["name"].as_str().is_some_and(is_secret_name);
+/// `parent` is the name of the field that has `value`, and `place` the whole way to it.
+fn hide_literals(value: &mut Value, parent: &str, place: &str, hidden: &Hidden) {
+    for (index, item) in value.as_array_mut().into_iter().flatten().enumerate() {
+        hide_literals(item, parent, &format!("{place}/{index}"), hidden);
+    }
     for (key, field) in value.as_object_mut().into_iter().flatten() {
-        match (key.as_str(), field) {
-            ("value" | "path", field) => hide_if(field, is_secret && key == "value"),
-            ("annotations", Value::Object(annotations)) => {
-                annotations.remove(LAST_APPLIED);
-                annotations.iter_mut().for_each(|(name, text)| hide_if(text, is_secret_name(name)));
-            }
-            ("command" | "args", Value::Array(words)) => {
-                let mut follows_flag = false;
-                for word in words {
-                    let text = word.as_str().unwrap_or_default();
-                    let is_flag = text.starts_with('-') && !text.contains('=') && is_secret_name(text);
-                    hide_if(word, follows_flag && !is_flag);
-                    follows_flag = is_flag;
-                }
-            }
-            (_, field) => hide(field),
+        let (key, place) = (key.as_str(), format!("{place}/{key}"));
+        if LITERALS.contains(&key) || NESTED_LITERALS.contains(&[parent, key]) {
+            hide(field, &place, hidden);
+        } else if !LABELS.contains(&key) {
+            hide_literals(field, key, &place, hidden);
         }
+    }
+}
+
+/// The keys of a map stay. A command line is one value.
+fn hide(value: &mut Value, place: &str, hidden: &Hidden) {
+    match value {
+        Value::Object(map) => {
+            map.remove(LAST_APPLIED);
+            map.iter_mut().for_each(|(key, field)| hide(field, &format!("{place}/{key}"), hidden));
+        }
+        Value::String(text) => *text = hidden.hide(place, text),
+        Value::Array(_) => *value = hidden.hide(place, &value.to_string()).into(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
@@ -112,24 +98,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_hidden_and_settings_are_not() {
+    fn literal_values_are_hidden_whatever_they_are_called_and_names_are_not() {
         let variable = |name: &str, value: &str| json!({"name": name, "value": value});
-        let container = json!({"image": "keycloak:26",
-            "args": ["--port", "8080", "--api-token", "hunter2", "--password=hunter2", "run --secret hunter2 now"],
-            "env": [variable("MODE", "fast"), variable("DB_PASSWORD", "hunter2"),
-                variable("DB", "postgres://app:hunter2@db/app"), variable("OPTIONS", "user=app password=hunter2"),
+        let get = json!({"httpGet": {"path": "/hunter2", "httpHeaders": [variable("X-Id", "hunter2")]}});
+        let container = json!({"image": "keycloak:26", "command": ["db", "-phunter2"], "args": ["hunter2"],
+            "env": [variable("ADMIN_PW", "hunter2"), variable("DB", "app:hunter2@tcp(db:3306)/app"),
+                variable("INI", "[db]\npassword = hunter2"),
                 {"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "login", "key": "token"}}}],
-            "livenessProbe": {"httpGet": {"path": "/?token=hunter2", "httpHeaders": [variable("Authorization", "hunter2")]}}});
-        let annotations = json!({LAST_APPLIED: "hunter2", "example.com/api-key": "hunter2", "note": "plain"});
-        let text = yaml(json!({"metadata": {"annotations": annotations, "managedFields": ["hunter2"]},
-            "spec": {"containers": [container]}}))
-        .unwrap();
-        assert!(!text.contains("hunter2"), "{text}");
+            "livenessProbe": get, "lifecycle": {"preStop": {"exec": {"command": ["hunter2"]}}}});
+        let metadata = json!({"labels": {"command": "serve"}, "annotations": {"note": "hunter2"}});
+        let volumes = json!([{"csi": {"volumeAttributes": {"a": "hunter2"}}}, {"hostPath": {"path": "/srv"}},
+            {"flexVolume": {"options": {"a": "hunter2"}}}, {"gitRepo": {"repository": "https://hunter2@git"}}]);
+        let status = json!({"state": {"waiting": {"reason": "RunContainerError", "message": "hunter2"}},
+            "lastState": {"terminated": {"message": "hunter2"}}});
+        let object = json!({"metadata": {"annotations": {LAST_APPLIED: "a"}, "managedFields": ["hunter2"]},
+            "spec": {"template": {"metadata": metadata, "spec": {"initContainers": [container], "volumes": volumes,
+                "tolerations": [{"key": "k", "value": "gpu"}]}}},
+            "status": {"containerStatuses": [status]}});
+        let text = yaml(object, &Hidden::default()).unwrap();
+        assert!(!text.contains("hunter2") && !text.contains(LAST_APPLIED), "{text}");
         for shown in
-            ["keycloak:26", "8080", "--api-token", "fast", "DB_PASSWORD", "name: login", "note: plain"]
+            ["keycloak:26", "ADMIN_PW", "name: login", "note: (", "serve", "/srv", "gpu", "RunContainer"]
         {
             assert!(text.contains(shown), "{shown}: {text}");
         }
+    }
+
+    #[test]
+    fn a_command_line_is_revealed_as_a_whole() {
+        let hidden = Hidden::default();
+        let text = yaml(json!({"args": ["--port", "80"]}), &hidden).unwrap();
+        assert_eq!(hidden.first_in(&text).unwrap(), r#"["--port","80"]"#);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use litek8s_inspect::{Access, DirectPath, MeshLink, Snapshot, direct_paths, mesh
 use serde::Serialize;
 
 use crate::connect::Target;
+use crate::hidden::Hidden;
 
 /// A kind of which a view lacks objects, or may have old ones.
 #[derive(Debug, PartialEq, Serialize)]
@@ -41,14 +42,14 @@ pub(crate) struct ClusterView {
     notices: Vec<Notice>,
 }
 
-pub(crate) fn cluster(objects: &Snapshot, target: &Target) -> ClusterView {
+pub(crate) fn cluster(objects: &Snapshot, target: &Target, hidden: &Hidden) -> ClusterView {
     ClusterView {
         target: target.clone(),
         nodes: nodes::nodes(objects),
         links: mesh_links(&objects.nodes, &objects.states),
         paths: direct_paths(&objects.nodes, &objects.states),
         vips: vips::vips(objects),
-        vip_events: events::newest(objects, |event| {
+        vip_events: events::newest(objects, hidden, |event| {
             event.reason.as_deref().is_some_and(|reason| reason.starts_with("Vip"))
         }),
         notices: notices([
@@ -85,7 +86,7 @@ mod tests {
         ));
         objects.addresses.update(Update::Listed(Access::Absent, Vec::new()));
         assert_eq!(
-            json!(cluster(&objects, &Target::default()))["notices"],
+            json!(cluster(&objects, &Target::default(), &Hidden::default()))["notices"],
             json!([
                 {"kind": "Node", "state": "forbidden", "detail": "nodes is forbidden"},
                 {"kind": "VipAddress", "state": "absent"},

@@ -62,6 +62,7 @@ pub(super) fn a_host_name_leads_to_the_crash(browser: &mut Chromium) -> Result<(
     browser.sees("aside .findings li:first-child", "42")?;
     browser.sees("tr[data-kind=Service]", super::VIP)?;
     browser.sees("tr[data-kind=Service] .pill.warn", "0 of 1 ready")?;
+    browser.click("aside .findings li:first-child button", "Show output")?;
     browser.sees("aside .findings li:first-child", &format!("no database: {MARKUP}"))?;
     ensure!(browser.evaluate("document.querySelectorAll('#injected').length")? == 0);
     browser.screenshot("services")?;

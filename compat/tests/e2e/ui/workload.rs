@@ -11,11 +11,11 @@ use crate::manifests::list;
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
     let script = "echo \"Needle $0\"; echo hay; exec httpd -f -p 127.0.0.1:80";
     let container = json!({"name": "c", "image": "localhost/busybox:debian", "command": ["sh", "-c", script, MARKUP],
-        "env": [{"name": "MODE", "value": "fast"}, {"name": "DB_PASSWORD", "value": "hunter2"}]});
+        "env": [{"name": "MODE", "value": "fast"}, {"name": "ADMIN_PW", "value": "hunter2"}]});
     let labels = json!({"app": "wiki"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}});
     cluster.kubectl.apply(&list(&[
-        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "wiki"},
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "wiki", "annotations": {"db": "app:hunter2@tcp(db)"}},
             "spec": {"replicas": 2, "selector": {"matchLabels": labels}, "template": template}}),
     ]))?;
     Ok(())
@@ -38,12 +38,22 @@ pub(super) fn is_understood(browser: &mut Chromium, cluster: &Cluster) -> Result
     )?;
     browser.sees("pre.matches:has(span ~ span)", &format!("Needle {MARKUP}"))?;
     browser.click("summary", "YAML")?;
-    browser.sees("pre[aria-label=YAML]", "value: fast")?;
+    browser.sees("pre[aria-label=YAML]", "name: MODE")?;
+    browser.sees("aside .pairs dt", "db")?;
+    ensure!(!browser.evaluate("document.body.textContent")?.to_string().contains("fast"));
+    browser.evaluate(
+        "[...document.querySelectorAll('pre .hidden')].find(one => /MODE\\s+value: $/.test(one.previousSibling.data)).firstChild.click()",
+    )?;
+    browser.sees("pre[aria-label=YAML] .value", "fast")?;
+    browser.evaluate("document.querySelector('pre .value').scrollIntoView({block: 'center'})")?;
+    browser.screenshot("yaml")?;
     browser.click("summary", "Commands")?;
     let page = browser.evaluate("document.body.textContent")?.to_string();
     let matches = browser.evaluate("document.querySelector('pre.matches').textContent")?.to_string();
-    ensure!(page.contains("DB_PASSWORD") && !page.contains("hunter2") && !matches.contains("hay"), "{page}");
+    ensure!(page.contains("ADMIN_PW") && !page.contains("hunter2") && !matches.contains("hay"), "{page}");
     ensure!(browser.evaluate("document.querySelectorAll('#injected').length")? == 0);
+    browser.click("pre button", "Hide")?;
+    browser.sees("pre[aria-label=YAML]:not(:has(.value))", "name: MODE")?;
     browser.evaluate("document.querySelector('pre.matches').scrollIntoView({block: 'start'})")?;
     browser.fits_a_phone("workload")?;
 

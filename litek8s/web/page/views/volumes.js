@@ -37,6 +37,7 @@ function withoutClaim(volumes) {
 /** @param {Claim} claim */
 function lastBackup({ backup }) {
   if (backup?.state === "complete") return h("span", { title: backup.time }, `${age(Date.parse(backup.time) / 1000)} ago`);
+  if (backup?.state === "sameDisk") return h("span", { title: backup.time }, pill("warn", "same disk"));
   if (backup?.state === "damaged") return pill("bad", "damaged");
   if (backup?.state === "repositoryMissing") return pill("bad", "repository missing");
   if (backup?.state === "notCovered") return pill("warn", "not covered");

@@ -9,11 +9,13 @@ use serde::Serialize;
 
 use super::events::{EventView, newest};
 use super::{Notice, notices};
+use crate::hidden::Hidden;
 use crate::manifest::LAST_APPLIED;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Details {
     labels: BTreeMap<String, String>,
+    /// With placeholders for their values.
     annotations: BTreeMap<String, String>,
     /// For a workload, also those of its pods and ReplicaSets.
     events: Vec<EventView>,
@@ -21,7 +23,7 @@ pub(crate) struct Details {
 }
 
 /// An object that does not exist has only its Events.
-pub(crate) fn details(objects: &Snapshot, kind: &str, namespace: &str, name: &str) -> Details {
+pub(crate) fn details(objects: &Snapshot, [kind, namespace, name]: [&str; 3], hidden: &Hidden) -> Details {
     let metadata = match kind {
         "Node" => objects.nodes.named("", name).map(Resource::meta),
         "Pod" => objects.pods.named(namespace, name).map(Resource::meta),
@@ -34,6 +36,9 @@ pub(crate) fn details(objects: &Snapshot, kind: &str, namespace: &str, name: &st
     };
     let mut annotations = metadata.and_then(|metadata| metadata.annotations.clone()).unwrap_or_default();
     annotations.remove(LAST_APPLIED);
+    for (key, value) in &mut annotations {
+        *value = hidden.hide(&format!("{kind} {namespace}/{name} {key}"), value);
+    }
 
     let mut related: BTreeSet<(&str, &str)> = BTreeSet::from([(kind, name)]);
     for pod in objects.pods.in_namespace(namespace) {
@@ -54,7 +59,7 @@ pub(crate) fn details(objects: &Snapshot, kind: &str, namespace: &str, name: &st
     Details {
         labels: metadata.and_then(|metadata| metadata.labels.clone()).unwrap_or_default(),
         annotations,
-        events: newest(objects, is_related),
+        events: newest(objects, hidden, is_related),
         notices: notices([("Event", objects.events.access())]),
     }
 }
@@ -67,7 +72,7 @@ mod tests {
     use crate::view::listing;
 
     #[test]
-    fn a_workload_has_the_events_of_its_pods_and_not_its_last_applied_configuration() {
+    fn a_workload_has_the_events_of_its_pods_and_not_the_values_of_its_annotations() {
         let event = |namespace: &str, kind: &str, name: &str| {
             json!({"metadata": {"namespace": namespace, "name": name},
                 "involvedObject": {"namespace": namespace, "kind": kind, "name": name}})
@@ -84,8 +89,11 @@ mod tests {
             event("shop", "Pod", "web"),
             event("other", "Pod", "db-0"),
         ]));
-        let found = json!(details(&objects, "StatefulSet", "shop", "db"));
-        assert_eq!(found["annotations"], json!({"note": "<b>"}));
+        let hidden = Hidden::default();
+        let found = json!(details(&objects, ["StatefulSet", "shop", "db"], &hidden));
+        let annotations = found["annotations"].to_string();
+        assert!(!annotations.contains("<b>") && !annotations.contains(LAST_APPLIED), "{annotations}");
+        assert_eq!(hidden.first_in(&annotations).unwrap(), "<b>");
         let about: Vec<_> =
             found["events"].as_array().unwrap().iter().map(|event| event["object"].clone()).collect();
         assert_eq!(about, ["StatefulSet db", "Pod db-0"]);
