@@ -11,9 +11,9 @@ use ipnet::IpNet;
 use litek8s_nft::{
     Chain, CtState, Datum, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test, Verdict, protocol,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{Desired, Family, IPVS_INTERFACE, Observed};
+use crate::{Desired, Family, Observed};
 
 /// The name of the table that filters ports, in family `inet`.
 pub const PORTS_TABLE: &str = "netwrangler-ports";
@@ -46,9 +46,14 @@ pub struct Filters {
 pub struct VipPorts {
     /// Those of its Service, each as IP protocol number and port.
     pub service: BTreeSet<(u8, u16)>,
-    /// Whether all others are open. With `None` they are open if the node has an address of its own in the VIP's
-    /// network, where they can be reached anyway.
-    pub others_open: Option<bool>,
+    /// Whether all others are open.
+    #[serde(deserialize_with = "null_is_false")]
+    pub others_open: bool,
+}
+
+/// 0.4.0 saved `null` for a Service without the annotation.
+fn null_is_false<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    Option::<bool>::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 impl Filters {
@@ -66,13 +71,7 @@ impl Filters {
     fn closed(&self, desired: &Desired, observed: &Observed) -> Vec<(IpAddr, &VipPorts)> {
         let present: BTreeSet<IpNet> =
             desired.addresses.keys().chain(observed.addresses.keys()).map(|key| key.address).collect();
-        let interfaces = observed.interfaces.iter().filter(|(name, _)| *name != IPVS_INTERFACE);
-        let own: Vec<IpAddr> =
-            interfaces.flat_map(|(_, interface)| &interface.foreign).map(IpNet::addr).collect();
-        let closed = self.ports.iter().filter(|(vip, ports)| {
-            present.contains(*vip)
-                && !ports.others_open.unwrap_or_else(|| own.iter().any(|ip| vip.contains(ip)))
-        });
+        let closed = self.ports.iter().filter(|(vip, ports)| present.contains(*vip) && !ports.others_open);
         closed.map(|(vip, ports)| (vip.addr(), ports)).collect()
     }
 }
@@ -119,30 +118,23 @@ mod tests {
     use crate::compile::golden_facts;
     use crate::{Interface, compile, compile_with};
 
-    /// The text of the table for one VIP, on a node with this address on this interface.
-    fn text(others_open: Option<bool>, interface: &str, own: impl Fn(IpNet) -> IpNet) -> Option<String> {
+    /// The text of the table for one VIP, on a node that has an address of its own in the VIP's network.
+    fn text(others_open: bool) -> Option<String> {
         let desired = compile(&golden_facts()).desired;
         let vip = desired.addresses.keys().next().unwrap().address;
         let ports = VipPorts { service: [(protocol::TCP, 80)].into(), others_open };
-        let absent =
-            ("192.0.2.77/24".parse().unwrap(), VipPorts { others_open: Some(false), ..ports.clone() });
+        let absent = ("192.0.2.77/24".parse().unwrap(), VipPorts { others_open: false, ..ports.clone() });
         let filters = Filters { ports: [(vip, ports), absent].into(), ..Filters::default() };
-        let stored = Interface { foreign: [own(vip)].into(), ..Interface::default() };
-        let observed =
-            Observed { interfaces: [(interface.to_owned(), stored)].into(), ..Observed::default() };
+        let own = Interface { foreign: [vip.hosts().next().unwrap().into()].into(), ..Interface::default() };
+        let observed = Observed { interfaces: [("eth1".to_owned(), own)].into(), ..Observed::default() };
         filters.ports_table(&desired, &observed).map(|table| table.to_string())
     }
 
     #[test]
-    fn a_vip_is_closed_where_the_node_has_no_address_unless_its_service_says_otherwise() {
-        let elsewhere = |_| "172.31.0.1/24".parse().unwrap();
-        let beside = |vip: IpNet| IpNet::from(vip.hosts().next().unwrap());
-        let closed = text(None, "eth0", elsewhere).unwrap();
+    fn a_vip_is_closed_unless_its_service_opens_it() {
+        let closed = text(false).unwrap();
         assert!(closed.contains(" . tcp . 80") && !closed.contains("192.0.2.77"), "{closed}");
-        assert_eq!(text(None, "eth1", beside), None);
-        assert_eq!(text(Some(true), "eth0", elsewhere), None);
-        assert_eq!(text(Some(false), "eth1", beside).as_ref(), Some(&closed));
-        assert_eq!(text(None, IPVS_INTERFACE, |vip| vip.addr().into()), Some(closed));
+        assert_eq!(text(true), None);
     }
 
     #[test]

@@ -13,7 +13,8 @@ pub(super) fn read<'a>(addresses: impl Iterator<Item = &'a VipAddress>, guard: O
     let ports = addresses.filter_map(|address| {
         let annotations = address.annotations();
         let service = ServicePorts::parse(annotations.get(names::ANNOTATION_PORTS)?).numbers().collect();
-        let others_open = annotations.get(names::ANNOTATION_OTHER_PORTS).map(|value| value == names::OPEN);
+        let others_open =
+            annotations.get(names::ANNOTATION_OTHER_PORTS).is_some_and(|value| value == names::OPEN);
         Some((address.spec.virtual_cidr.parse().ok()?, VipPorts { service, others_open }))
     });
     let mut filters = Filters::default();
@@ -69,8 +70,17 @@ mod tests {
         let open = json!({names::ANNOTATION_PORTS: "UDP/53", names::ANNOTATION_OTHER_PORTS: "open"});
         let addresses = [address("203.0.113.10/24", &json!({})), address("203.0.113.11/24", &open)];
         let filters = read(addresses.iter(), None);
-        let ports = VipPorts { service: [(17, 53)].into(), others_open: Some(true) };
+        let ports = VipPorts { service: [(17, 53)].into(), others_open: true };
         assert_eq!(filters.ports, [("203.0.113.11/24".parse().unwrap(), ports)].into());
         assert_eq!(serde_json::from_str::<Filters>(&json!(filters).to_string()).unwrap(), filters);
+    }
+
+    #[test]
+    fn a_vip_without_the_annotation_is_closed_also_in_the_state_of_0_4_0() {
+        let addresses = [address("203.0.113.10/24", &json!({names::ANNOTATION_PORTS: "UDP/53"}))];
+        let filters = read(addresses.iter(), None);
+        assert!(filters.ports.values().map(|ports| ports.others_open).eq([false]));
+        let saved = json!({"ports": {"203.0.113.10/24": {"service": [[17, 53]], "others_open": null}}});
+        assert_eq!(serde_json::from_value::<Filters>(saved).unwrap(), filters);
     }
 }

@@ -231,7 +231,7 @@ mod tests {
 
     fn saved(mask: u32) -> Saved {
         let mut saved = Saved { facts: Facts { mask, ..Facts::default() }, ..Saved::default() };
-        let ports = VipPorts { service: [(6, 80)].into(), others_open: None };
+        let ports = VipPorts { service: [(6, 80)].into(), others_open: false };
         saved.guards.filters.ports.insert("203.0.113.10/24".parse().unwrap(), ports);
         saved.gateway_nodes.insert([10, 42, 1, 5].into(), "n2".into());
         saved
