@@ -19,6 +19,8 @@ use crate::key::KeyPair;
 use crate::{policies, services, vips};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a relay may take to get a port from its router, which it asks only for its first peer outside the LAN.
+const MAPPING_TIMEOUT: Duration = Duration::from_secs(12);
 const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
@@ -124,7 +126,12 @@ impl Add {
             self.service_cidr.clone()
         };
         let dns = if self.no_dns { Vec::new() } else { services::dns(client).await? };
-        let peer = self.await_ready(api).await?;
+        let mut peer = self.await_ready(api).await?;
+        let deadline = Instant::now() + MAPPING_TIMEOUT;
+        while self.endpoint.is_none() && has_private_endpoint(&peer) && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            peer = self.await_ready(api).await?;
+        }
         policies::report(client, &peer).await;
         let mut configuration = Configuration::of(&peer, pair, services, dns)?;
         if let Some(endpoint) = &self.endpoint {
@@ -178,6 +185,11 @@ impl Add {
             }
         }
     }
+}
+
+fn has_private_endpoint(peer: &MeshPeer) -> bool {
+    let endpoint = peer.status.as_ref().and_then(|status| status.endpoint.parse().ok());
+    endpoint.is_some_and(|endpoint| is_private(&endpoint))
 }
 
 /// Whether an endpoint is valid only in its own network (RFC 1918 and RFC 4193).

@@ -84,9 +84,9 @@ impl Mapping {
         Self { port: told, preference, renew, seen: BTreeSet::new(), task }
     }
 
-    /// The router is not asked before the first call.
-    pub(super) fn prefer(&self, preference: Preference) {
-        send_if_changed(&self.preference, Some(preference));
+    /// Without a preference the router is not asked, and a mapping that it has granted expires.
+    pub(super) fn prefer(&self, preference: Option<Preference>) {
+        send_if_changed(&self.preference, preference);
     }
 
     /// Asks the router again now, because it may have lost the mapping.
@@ -147,6 +147,11 @@ async fn keep(
             () = tokio::time::sleep(pause) => if lease.is_some() { 0 } else { failures.saturating_add(1) },
             () = renew.notified() => 0,
             Ok(()) = addresses.changed() => 0,
+            _ = preferred.wait_for(Option::is_none) => {
+                last_port = held.take().map(|(mapped, _)| mapped.port).or(last_port);
+                send_if_changed(&tell, None);
+                0
+            }
         };
     }
 }

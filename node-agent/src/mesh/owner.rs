@@ -134,6 +134,7 @@ impl<'a> Owner<'a> {
     async fn pass(&mut self) {
         if Instant::now() >= self.next_full_pass {
             self.look_around().await;
+            self.prefer_mapping();
         }
         self.take_answers();
         if self.state.next_poll(now()).is_some_and(|due| due <= now()) {
@@ -175,9 +176,11 @@ impl<'a> Owner<'a> {
         if self.state.nodes.listed() {
             self.ground.inherited = None;
         }
-        if let Some((mapping, preference)) = self.mapping.as_ref().zip(self.state.mapping_preference()) {
-            mapping.prefer(preference);
-        }
+        self.prefer_mapping();
+    }
+
+    fn prefer_mapping(&self) {
+        self.mapping.iter().for_each(|mapping| mapping.prefer(self.state.mapping_preference()));
     }
 
     fn take_answers(&mut self) {

@@ -254,10 +254,12 @@ impl State {
         Duration::from_millis(direct.filter_map(|path| path.rtt).max().unwrap_or_default())
     }
 
-    /// Which port to ask the router for; `None` until the own Node is known.
+    /// Which port to ask the router for; `None` until the own Node is known, and while no peer needs one.
     pub(super) fn mapping_preference(&self) -> Option<Preference> {
         let held = |own: &Seen| Some(own.paths.as_ref()?.mapped?.port);
-        self.own().map(|own| Preference { is_relay: own.relay, held: held(own) })
+        let has_remote_node = || self.navigator.as_ref().is_some_and(Navigator::has_remote_peer);
+        let own = self.own().filter(|own| !own.external_peers.is_empty() || has_remote_node());
+        own.map(|own| Preference { is_relay: own.relay, held: held(own) })
     }
 
     fn own(&self) -> Option<&Seen> {

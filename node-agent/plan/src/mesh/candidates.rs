@@ -101,6 +101,22 @@ impl Surroundings {
             && candidates.addresses(CandidateKind::Lan).any(|address| self.on_a_link(address))
     }
 
+    /// Whether a node with these candidates is outside this node's LAN: one of IPv4 is neither on our links nor the
+    /// address of our router. Until our links are known, no node is.
+    pub fn is_elsewhere(&self, candidates: &Candidates) -> bool {
+        let of_kinds = |kinds: &[CandidateKind]| -> Vec<SocketAddr> {
+            let listed = candidates.iter().filter(|candidate| kinds.contains(&candidate.kind));
+            listed.flat_map(|candidate| self.addresses(candidate)).filter(SocketAddr::is_ipv4).collect()
+        };
+        let offered = of_kinds(&[CandidateKind::Lan, CandidateKind::External, CandidateKind::Announced]);
+        let is_foreign = |at: &SocketAddr| !self.on_a_link(*at) && !self.external.contains(&at.ip());
+        // A neighbour may announce our router's address before any node outside has shown it to us.
+        let is_neighbour = self.external.is_empty()
+            && of_kinds(&[CandidateKind::Lan]).into_iter().any(|at| self.on_a_link(at))
+            && of_kinds(&[CandidateKind::External]).is_empty();
+        !self.links.is_empty() && !is_neighbour && offered.iter().any(is_foreign)
+    }
+
     /// Where to ask a peer, which is reached at `endpoint`, how it sees this node; `None` for a neighbour, which sees no
     /// NAT. NATs translate IPv4, so a peer that is reached by IPv6 is asked at its public IPv4 address if it has one.
     pub fn observer(

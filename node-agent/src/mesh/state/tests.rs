@@ -53,9 +53,34 @@ fn said(state: &mut State) -> String {
 fn saved_nodes_are_planned_with_and_nothing_is_reported_about_them() {
     let (mut state, now) = state(vec![own_node("a")]);
     assert!(state.plan(now).is_some() && state.take_effects().contains(&Effect::FullPass));
-    assert_eq!(state.mapping_preference(), Some(Preference { is_relay: false, held: Some(51821) }));
     state.report();
     assert_eq!(state.says, Says::default());
+}
+
+#[test]
+fn the_router_is_asked_for_a_port_only_while_a_peer_is_outside_the_lan() {
+    let lan = |at: &str| json!({"kind": "lan", "endpoint": format!("{at}:51820")});
+    let public = |kind: &str| json!({"kind": kind, "endpoint": "203.0.113.7:51820"});
+    for (candidates, is_asked) in [
+        (json!([]), false),
+        (json!([lan("192.168.1.6")]), false),
+        (json!([lan("192.168.1.6"), public("announced")]), false),
+        (json!([public("external")]), true),
+        (json!([lan("10.0.0.6")]), true),
+        (json!([lan("192.168.1.6"), public("external")]), true),
+    ] {
+        let peer = json!({"metadata": {"name": "peer", "annotations": {
+                names::ANNOTATION_WIREGUARD_PUBLIC_KEY: PeerKey([2; 32]).to_string(),
+                names::ANNOTATION_WIREGUARD_ENDPOINT: candidates.to_string()}},
+            "spec": {"podCIDRs": ["10.42.2.0/24"]}});
+        let peer = Seen::of(&serde_json::from_value(peer).unwrap());
+        let (mut state, now) = state(vec![own_node("a"), peer]);
+        assert_eq!(state.mapping_preference(), None, "before the node knows its own LAN");
+        let links = vec![("192.168.1.5/24".parse().unwrap(), 1500)];
+        state.update(Event::Around(Some(links), BTreeMap::new()), now);
+        let expected = is_asked.then_some(Preference { is_relay: false, held: Some(51821) });
+        assert_eq!(state.mapping_preference(), expected, "{candidates}");
+    }
 }
 
 #[test]

@@ -131,6 +131,12 @@ impl Navigator {
         details
     }
 
+    /// Whether any peer is outside this node's LAN. One whose LAN has the same addresses shows that by its path.
+    pub fn has_remote_peer(&self) -> bool {
+        self.members.values().any(|member| self.around.is_elsewhere(&member.node.candidates))
+            || self.pairs.values().any(|pair| pair.choice.kind == Some(PathKind::Tls))
+    }
+
     /// The kind of path to `peer` in the report of `node`.
     pub(super) fn reported_kind(&self, node: &str, peer: &str) -> Option<PathKind> {
         Some(self.best.facts.reports.get(node)?.peers.get(peer)?.kind)
