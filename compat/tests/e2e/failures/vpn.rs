@@ -14,6 +14,7 @@ use litek8s_lab::{Layout, Member, Netns, Role};
 use serde_json::json;
 
 use super::{NODE_1, NODE_2, START_TIMEOUT, WEB_SERVER, get, service, start, web, web_template};
+use crate::gateways::gateway;
 use crate::manifests::{config, list, network};
 
 const FAR: &str = "198.51.100.1/client";
@@ -60,6 +61,7 @@ async fn selected_pods_use_their_vpn_or_nothing() -> Result<()> {
     check("unsolicited packets", nothing_begins_behind_the_gateway(&cluster))?;
     check("IPv6", a_second_gateway_opens_ipv6(&cluster))?;
     check("source checks", source_checks_are_passed(&cluster))?;
+    check("an overlap", a_network_of_the_node_in_the_destination_opens_nothing(&cluster))?;
     check("mistakes", mistakes_are_named(&cluster))?;
     check("without the agent", without_agent_and_server(&cluster).await)?;
     check("without the tunnel", without_tunnel_and_pod(&cluster))?;
@@ -210,6 +212,23 @@ fn an_exception_is_reached_directly(cluster: &Cluster) -> Result<()> {
     pod.wait("a name", || pod.shell("nslookup -type=a www.example 10.64.0.1 | grep -w 192.0.2.9"))?;
     except(&[])?;
     await_source(&network, NAS, RED)
+}
+
+/// The node refuses the gateway that is for everybody. That must not release the clients of the other one.
+fn a_network_of_the_node_in_the_destination_opens_nothing(cluster: &Cluster) -> Result<()> {
+    let bridge = "ip link add theirs up type bridge; ip address add 198.51.100.129/25 dev theirs";
+    cluster.run(&NODE_1, &["sh", "-ec", bridge])?;
+    let (for_all, mut for_web) = (gateway("all", "198.51.100.0/24"), gateway("web", "198.51.100.0/24"));
+    for_web["spec"]["routeTable"] = json!(201);
+    for_web["spec"]["podNamespace"] = json!("red");
+    for_web["spec"]["clients"] =
+        json!({"namespaces": ["default"], "podSelector": {"matchLabels": {"app": "web"}}});
+    cluster.kubectl.apply(&list(&[for_all, for_web]))?;
+    await_condition(cluster, "all", "Degraded", "True RefusedOnNodes node-1: overlaps theirs")?;
+    await_condition(cluster, "web", "Enforced", "True FromFirstPacket the selected pods (1)")?;
+    ensure!(get(&network_of(cluster, &NODE_1, "web-node-1")?, FAR).is_err());
+    cluster.kubectl.ok(&["delete", "vipgateway", "all", "web"])?;
+    cluster.run(&NODE_1, &["ip", "link", "delete", "theirs"]).map(drop)
 }
 
 fn mistakes_are_named(cluster: &Cluster) -> Result<()> {
