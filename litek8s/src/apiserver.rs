@@ -3,6 +3,7 @@
 
 mod node;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -67,6 +68,14 @@ impl Arguments {
     }
 }
 
+/// The ports of the API and of Raft.
+fn ports(listeners: &[SocketAddr], options: &Options) -> Vec<u16> {
+    let api = listeners.iter().filter(|address| !address.ip().is_loopback()).map(SocketAddr::port);
+    let beside_api = options.listen.first().and_then(|address| address.port().checked_add(1));
+    api.chain(options.raft_listen.map(|address| address.port()).or(options.raft_port).or(beside_api))
+        .collect()
+}
+
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
     let Arguments { given, mut options, mut built_in, node, .. } = arguments;
@@ -104,7 +113,8 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     let _api_vip =
         Candidacy::start(api_vip, move || readiness().is_ok(), server.api().servers.api_vips(), &registry)
             .context("failed to start the thread of --api-vip")?;
-    let components = node.components.clone();
+    let mut components = node.components.clone();
+    components.host.server_ports = ports(&server.addresses(), &options);
     let (server_is_ready, node_readiness) = (server.readiness(), Readiness::new("the agent is starting"));
     let awaited = node.dir.is_some().then(|| node_readiness.clone());
     let is_ready =

@@ -1,27 +1,36 @@
-//! Keeps the node forwarding packets: sets its sysctls, lets them pass the host's firewall if that is asked for, and
-//! reports on the Node when the firewall drops them.
+//! Keeps the node forwarding the cluster's packets: sets its sysctls, lets them pass the host's firewall if that is
+//! asked for, and reports on the Node when the firewall drops them. It does not make the node a router for others.
 
+mod cluster_access;
 mod firewall;
 mod managed;
+mod neighbours;
+mod switches;
 mod sysctls;
+mod zone_filter;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use ipnet::IpNet;
 use litek8s_client::{Client, NodeStatusPart};
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::user_namespace::UserNamespace;
 use litek8s_kernel::{KernelError, Netns, TableWriter, base_chains, enable_forwarding};
 use litek8s_plan::Family;
+use litek8s_plan::pods::PODS_TABLE;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::component::{Component, Context, Mode, report_all};
+use crate::probe_results::send_if_changed;
 use crate::{Options, RuntimeOption};
 use firewall::{Counts, DropDetector};
 use managed::ManagedFirewall;
+use neighbours::NeighbourFilter;
+use switches::Switches;
 use sysctls::Sysctls;
 
 const NAME: &str = "forwarding";
@@ -47,17 +56,30 @@ pub(crate) struct Forwarding {
     /// Whether `--manage-firewall` is off and could be switched on.
     could_manage: bool,
     sysctls: Option<Sysctls>,
+    /// Both are `None` beside a kubelet, where the agent turns nothing on.
+    switches: Option<Switches>,
+    neighbours: Option<NeighbourFilter>,
+    /// The families whose forwarding the agent has turned on.
+    enabled_by_agent: watch::Sender<Vec<Family>>,
 }
 
 impl Forwarding {
-    pub(crate) fn open(context: &Context<'_>, saved_networks: Vec<IpNet>) -> Result<Self, KernelError> {
+    pub(crate) fn open(
+        context: &Context<'_>,
+        in_mesh: bool,
+        saved_networks: Vec<IpNet>,
+    ) -> Result<Self, KernelError> {
         let netns = Netns::current()?;
         let (host, state_dir) = (&context.components.host, context.options.state_dir.clone());
         let is_standalone = context.mode == Mode::Standalone;
-        let cluster_ports =
-            host.strict_firewall.then(|| managed::cluster_ports(context.components.pods.kubelet_port));
-        let managed = (is_standalone && host.manage_firewall)
-            .then(|| ManagedFirewall::open(&netns, &state_dir, host.open_port.clone(), cluster_ports));
+        let managed = (is_standalone && host.manage_firewall).then(|| {
+            ManagedFirewall::open(
+                &netns,
+                &state_dir,
+                context.client.clone(),
+                cluster_access::of_flags(context),
+            )
+        });
         let sysctls = (is_standalone && host.manage_sysctls).then(|| {
             let processors = std::thread::available_parallelism().map_or(1, usize::from);
             let sysctls = Sysctls::new(
@@ -67,7 +89,12 @@ impl Forwarding {
             );
             if UserNamespace::current().is_some() { sysctls.without_the_hosts() } else { sysctls }
         });
-        Ok(Self {
+        let neighbours =
+            is_standalone.then(|| NeighbourFilter::open(in_mesh, context.addresses_in_use.clone()));
+        let mut forwarding = Self {
+            switches: is_standalone.then(|| Switches::load(&state_dir)),
+            neighbours: neighbours.transpose()?,
+            enabled_by_agent: watch::Sender::new(Vec::new()),
             state_dir,
             managed: managed.transpose()?,
             failure: watch::Sender::new(None),
@@ -80,18 +107,34 @@ impl Forwarding {
             counting: true,
             netns,
             detector: DropDetector::default(),
-        })
+        };
+        // The pod network turns forwarding on too, as soon as it runs.
+        forwarding.observe_switches();
+        Ok(forwarding)
     }
 
-    /// Enables IPv4, and IPv6 if the node has an IPv6 pod network.
-    fn enable(&self) -> Result<(), KernelError> {
+    fn observe_switches(&mut self) {
+        let needed = self.families();
+        let Some(switches) = &mut self.switches else { return };
+        let has_pods =
+            || base_chains(&self.netns).is_ok_and(|all| all.iter().any(|one| one.table == PODS_TABLE));
+        switches.observe(&self.netns, |family| needed.contains(&family) && (self.enable || has_pods()));
+        send_if_changed(&self.enabled_by_agent, switches.of_agent());
+    }
+
+    /// IPv4, and IPv6 if the node has an IPv6 pod network.
+    fn families(&self) -> Vec<Family> {
         let node = self.client.node().borrow().clone();
         let networks = node.iter().filter_map(|node| node.spec.as_ref()?.pod_cidrs.as_ref()).flatten();
         let listed = networks.filter_map(|network| network.parse::<IpNet>().ok());
         let saved = self.saved_networks.iter().copied().filter(|_| node.is_none());
         let ipv6 = listed.chain(saved).any(|one| one.addr().is_ipv6())
             && std::path::Path::new("/proc/sys/net/ipv6").exists();
-        for family in [Family::V4].into_iter().chain(ipv6.then_some(Family::V6)) {
+        [Family::V4].into_iter().chain(ipv6.then_some(Family::V6)).collect()
+    }
+
+    fn enable(&self) -> Result<(), KernelError> {
+        for family in self.families() {
             if enable_forwarding(&self.netns, family)? {
                 tracing::info!(?family, "enabled packet forwarding");
             }
@@ -133,7 +176,8 @@ impl Forwarding {
                 );
             }
         };
-        tokio::join!(manage, self.poll());
+        let filter = self.neighbours.take().map(|filter| filter.run(self.enabled_by_agent.subscribe()));
+        tokio::join!(manage, OptionFuture::from(filter), self.poll());
     }
 
     async fn poll(mut self) {
@@ -147,6 +191,7 @@ impl Forwarding {
                 Ok(()) = node.changed() => {}
             }
             self.sysctls.iter_mut().for_each(Sysctls::apply);
+            self.observe_switches();
             if self.enable {
                 warn_once(&mut warned[1], "enable packet forwarding", self.enable());
             }
@@ -177,7 +222,12 @@ impl Component for Forwarding {
 
     /// The sysctls stay: other programs may rely on them by now.
     async fn cleanup(options: &Options) -> anyhow::Result<()> {
-        let remove_counters = || Ok(TableWriter::open(&Netns::current()?, firewall::TABLE)?.remove()?);
-        report_all([managed::remove(&options.state_dir).await, remove_counters()])
+        let remove = |table| Ok(TableWriter::open(&Netns::current()?, table)?.remove()?);
+        report_all([
+            managed::remove(&options.state_dir).await,
+            remove(firewall::TABLE),
+            remove(neighbours::TABLE),
+            Checkpoint::new(&options.state_dir, switches::FILE).remove().map_err(Into::into),
+        ])
     }
 }

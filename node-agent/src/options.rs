@@ -53,8 +53,8 @@ pub struct Options {
     /// different port, or has a dynamic DNS name
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub wireguard_endpoint: Vec<Endpoint>,
-    /// Whether to ask this node's router to forward the WireGuard port, using PCP, NAT-PMP or UPnP.
-    /// Agents with --in-cluster never ask
+    /// Whether to ask this node's router to forward the WireGuard port, using PCP, NAT-PMP or UPnP,
+    /// while a peer is outside the LAN. Agents with --in-cluster never ask
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub port_mapping: bool,
     /// Whether this node's pods are reached through the WireGuard mesh; by default true if the agent registers the Node
@@ -123,10 +123,12 @@ pub struct HostOptions {
     /// 6443/tcp,51820/udp
     #[arg(long, value_name = "PORT/PROTOCOL", value_delimiter = ',')]
     pub open_port: Vec<litek8s_firewall::Port>,
-    /// With --manage-firewall true, allow traffic from pods and the mesh only to the host ports
-    /// that the cluster uses. The host's own rules apply to other ports, such as SSH
-    #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
-    pub(crate) strict_firewall: bool,
+    /// Has no effect. Units of 0.4.0 may contain it
+    #[arg(long, value_name = "BOOL", hide = true)]
+    strict_firewall: Option<bool>,
+    /// The TCP ports of the server in this process, which pods and other nodes must reach
+    #[arg(skip)]
+    pub server_ports: Vec<u16>,
     /// Whether to set the machine-wide sysctls that kube-proxy (connection tracking) and the
     /// kubelet would set. The installer sets it to true on new installations
     #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]

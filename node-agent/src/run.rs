@@ -66,7 +66,9 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
                 proxy.synced(),
             );
             let networks = pods::saved_networks(&context.options.state_dir);
-            all.push(Box::new(Forwarding::open(context, networks).context(NEEDS_CAPABILITIES)?));
+            all.push(Box::new(
+                Forwarding::open(context, mesh.is_some(), networks).context(NEEDS_CAPABILITIES)?,
+            ));
             let (dns, cluster_dns) =
                 NodeDns::open(context, own_pods.subscribe(), clients.follow(own_pods.subscribe()), lookups)?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
@@ -84,7 +86,7 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
         Mode::BesideKubelet => {
             policy_gate.set_attachments(Vec::new());
             if mesh.is_some() {
-                all.push(Box::new(Forwarding::open(context, Vec::new()).context(NEEDS_CAPABILITIES)?));
+                all.push(Box::new(Forwarding::open(context, true, Vec::new()).context(NEEDS_CAPABILITIES)?));
             }
             if let Some(directory) = &context.options.cni_config_dir {
                 all.push(Box::new(Cni::configuration(context, directory, mesh.is_some())));

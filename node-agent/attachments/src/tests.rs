@@ -111,6 +111,8 @@ fn interface<'a>(attachment: &'a Attachment, addresses: &[&str]) -> Interface<'a
         wireguard: false,
         mac: None,
         mtu: 1500,
+        kind: litek8s_kernel::LinkKind::Cable,
+        master: None,
     };
     let parent = Parent { name: "lan0".to_owned(), addresses: vec!["192.0.2.1".parse().unwrap()] };
     let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rules::{Accept, Hook, Port};
+use crate::rules::{Accept, Access, Hook};
+use crate::ssh::Passage;
 
 /// The chains of a table, by name.
 #[derive(Debug, Default)]
@@ -27,6 +28,7 @@ pub(crate) struct Rule {
     pub(crate) drops: bool,
     /// The chain to which it jumps or goes.
     pub(crate) target: Option<String>,
+    pub(crate) passages: Vec<Passage>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -65,12 +67,28 @@ impl Filter {
         base.policy_drops
     }
 
-    /// What lets our traffic and `ports` pass. A jump is never moved, so a rule that is put before it takes precedence.
+    /// Whether the owner's rules accept connections to this TCP port from any other machine.
+    pub(crate) fn opens(&self, port: u16) -> bool {
+        let bases = self.0.values().filter(|chain| chain.hook == Some(Hook::Input));
+        let mut pending: Vec<_> = bases.filter(|chain| self.drops_by_default(chain)).collect();
+        let mut visited = BTreeSet::from([Hook::Input.chain()]);
+        while let Some(chain) = pending.pop() {
+            let passages = chain.rules.iter().flat_map(|rule| &rule.passages);
+            for passage in passages.filter(|passage| passage.has_port(port)) {
+                let Some(target) = passage.target.as_deref() else { return true };
+                pending.extend(self.0.get(target).filter(|_| visited.insert(target)));
+            }
+        }
+        false
+    }
+
+    /// What lets our traffic and `access` pass. A jump is never moved, so a rule that is put before it takes precedence.
     /// It also stays while its chain accepts everything, as during a reload.
-    pub(crate) fn additions(&self, ports: &[Port], cluster_ports: Option<&[Port]>) -> Vec<Change<'_>> {
+    pub(crate) fn additions(&self, access: &Access, ssh_ports: &BTreeSet<u16>) -> Vec<Change<'_>> {
+        let ssh_ports: Vec<u16> = ssh_ports.iter().copied().filter(|port| self.opens(*port)).collect();
         let mut changes = Vec::new();
         for hook in Hook::ALL {
-            let (to, rules) = (hook.chain(), hook.rules(ports, cluster_ports));
+            let (to, rules) = (hook.chain(), hook.rules(access, &ssh_ports));
             let lacking = self.0.iter().filter(|(_, chain)| {
                 chain.hook == Some(hook) && chain.jumps(to).next().is_none() && self.drops_by_default(chain)
             });

@@ -2,7 +2,13 @@
 //!
 //! firewalld learns of a new zone only at a reload, and that would discard the runtime rules of others. So it is never
 //! reloaded here: until it is, our interfaces are in the runtime zone `trusted`, which has the same effect.
+//!
+//! For the same reason the zone cannot follow the ports that should be open. It accepts everything, and a table of the
+//! agent's applies the owner's zones to pods and the mesh: see [`ZoneFilter`].
 
+mod zones;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 
@@ -10,30 +16,97 @@ use anyhow::{Context, ensure};
 use litek8s_daemon::files;
 
 use crate::host::Host;
-use crate::rules::{INTERFACES, Port};
+use crate::rules::{Access, INTERFACES, Port};
+pub use zones::Opening;
+use zones::{Listing, opening};
 
 const ZONES: &str = "/etc/firewalld/zones";
 const FILE: &str = "litek8s.xml";
 const PROGRAM: &str = "firewall-cmd";
-/// A rich rule applies only to input, so the zone's target still accepts what is forwarded.
-const REJECT_OTHERS: &str = "  <protocol value=\"icmp\"/>\n  <protocol value=\"ipv6-icmp\"/>\n  <rule priority=\"32767\"><reject/></rule>\n";
+/// What 0.4.0 put into the zone with `--strict-firewall`.
+const OBSOLETE_RULE: &str = "rule priority=\"32767\" reject";
+
+/// What may reach the machine's own ports from the interfaces in our zone, besides ICMP, replies and translated
+/// connections. The caller has to reject the rest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ZoneFilter {
+    /// Our interfaces, without those that the owner has put into another zone.
+    pub interfaces: Vec<&'static str>,
+    /// What is allowed.
+    pub openings: Vec<Opening>,
+}
 
 pub(crate) fn is_running(host: &dyn Host) -> bool {
     host.file("/etc/firewalld").exists() && host.output(PROGRAM, &["--state"], "").is_ok()
 }
 
-/// With `ports`, the zone rejects connections to the machine's others, once firewalld has loaded it.
-pub(crate) fn add_zone(host: &dyn Host, ports: Option<&[Port]>) -> anyhow::Result<()> {
+/// Adds to `access` what firewalld would allow without our zone: the default zone, and the zones that have sources.
+pub(crate) fn zone_filter(
+    host: &dyn Host,
+    access: &Access,
+    ssh_ports: &BTreeSet<u16>,
+) -> anyhow::Result<ZoneFilter> {
+    let default = host.output(PROGRAM, &["--get-default-zone"], "")?;
+    let all = host.output(PROGRAM, &["--list-all-zones"], "")?;
+    let is_default = |zone: Listing<'_>| zone.name() == default.trim();
+    let zones: Vec<_> = Listing::split(&all).filter(|zone| is_default(*zone) || zone.is_used()).collect();
+    let services = services(host, zones.iter().flat_map(|zone| zone.services()))?;
+    let ports = access.cluster_ports.iter().chain(&access.open_ports);
+    let mut openings: Vec<_> = ports.filter_map(|port| opening(None, &port.to_string())).collect();
+    let mut open_ssh_ports = BTreeSet::new();
+    for zone in zones {
+        for found in zone.openings(|name| services.get(name).cloned().unwrap_or_default()) {
+            open_ssh_ports.extend(ssh_ports.iter().copied().filter(|port| found.has_tcp_port(*port)));
+            if is_default(zone) {
+                openings.push(found);
+                continue;
+            }
+            let sources = zone.field("sources").into_iter().map(str::to_owned);
+            openings.extend(sources.map(|source| Opening {
+                source: found.source.clone().or(Some(source)),
+                ports: found.ports.clone(),
+            }));
+        }
+    }
+    for server in access.servers.iter().map(ToString::to_string) {
+        let ssh = |port: &u16| opening(Some(&server), &format!("{port}/tcp"));
+        openings.extend(open_ssh_ports.iter().filter_map(ssh));
+    }
+    Ok(ZoneFilter { interfaces: unassigned_interfaces(host), openings })
+}
+
+/// The ports of each of these services, with those of the services that it includes.
+fn services<'a>(
+    host: &dyn Host,
+    names: impl Iterator<Item = &'a str>,
+) -> anyhow::Result<BTreeMap<&'a str, Vec<String>>> {
+    let mut services = BTreeMap::new();
+    for name in names.collect::<BTreeSet<_>>() {
+        let (mut pending, mut visited, mut ports) = (vec![name.to_owned()], BTreeSet::new(), Vec::new());
+        while let Some(service) = pending.pop() {
+            let listing = host.output(PROGRAM, &[&format!("--info-service={service}")], "")?;
+            let field = |key: &str| Listing(&listing).field(key).into_iter().map(str::to_owned);
+            ports.extend(field("ports"));
+            pending.extend(field("includes").filter(|included| visited.insert(included.clone())));
+        }
+        services.insert(name, ports);
+    }
+    Ok(services)
+}
+
+pub(crate) fn add_zone(host: &dyn Host) -> anyhow::Result<()> {
     let (interfaces, file) = (unassigned_interfaces(host), host.file(ZONES).join(FILE));
     let bindings =
         interfaces.iter().fold(String::new(), |all, name| all + "  <interface name=\"" + name + "\"/>\n");
-    let limits = ports
-        .map(|ports| ports.iter().map(|port| port.xml()).collect::<String>() + REJECT_OTHERS)
-        .unwrap_or_default();
     let zone = format!(
-        "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<zone target=\"ACCEPT\">\n  <short>litek8s</short>\n{bindings}{limits}</zone>\n"
+        "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<zone target=\"ACCEPT\">\n  <short>litek8s</short>\n{bindings}</zone>\n"
     );
-    if files::read_if_exists(&file)?.as_ref() != Some(&zone) {
+    let before = files::read_if_exists(&file)?.unwrap_or_default();
+    if before.contains("<reject/>") {
+        // This fails if firewalld has not loaded the zone, and then there is nothing to remove.
+        let _ = host.output(PROGRAM, &["--zone=litek8s", "--remove-rich-rule", OBSOLETE_RULE], "");
+    }
+    if before != zone {
         fs::create_dir_all(host.file(ZONES))
             .and_then(|()| files::write_atomically(&file, zone.as_bytes(), 0o644))
             .with_context(|| format!("failed to write {}", file.display()))?;
@@ -91,4 +164,71 @@ fn unassigned_interfaces(host: &dyn Host) -> Vec<&'static str> {
         paths.filter(|path| !path.ends_with(FILE) && path.extension().is_some_and(|ending| ending == "xml"));
     let text: String = others.filter_map(|path| fs::read_to_string(path).ok()).collect();
     INTERFACES.into_iter().filter(|name| !text.split(['"', '\'']).any(|quoted| quoted == *name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    /// A firewalld whose default zone has these lines.
+    struct Firewalld(&'static str);
+
+    impl Host for Firewalld {
+        fn output(&self, _: &str, arguments: &[&str], _: &str) -> anyhow::Result<String> {
+            Ok(match arguments[0] {
+                "--get-default-zone" => "public\n".to_owned(),
+                "--list-all-zones" => format!(
+                    "home\n  target: default\n  interfaces: \n  sources: \n  services: ssh\n  rich rules: \n\n\
+                     public (default, active)\n  target: default\n  forward-ports: \n{}\n\n\
+                     trusted (active)\n  target: ACCEPT\n  interfaces: litek8s0 litek8s-wg\n  sources: \n\n\
+                     work (active)\n  target: default\n  sources: 10.42.7.0/24\n  ports: 5432/tcp\n\n",
+                    self.0
+                ),
+                "--info-service=ssh" => "ssh\n  ports: 22/tcp\n  includes: \n".to_owned(),
+                "--info-service=web" => "web\n  ports: 443/tcp\n  includes: ssh web\n".to_owned(),
+                other => anyhow::bail!("{other}"),
+            })
+        }
+
+        fn file(&self, _: &str) -> PathBuf {
+            PathBuf::new()
+        }
+    }
+
+    fn open(default_zone: &'static str) -> BTreeSet<String> {
+        let access = Access {
+            cluster_ports: ["10250/tcp".parse().unwrap()].into(),
+            servers: ["10.42.0.1".parse().unwrap()].into(),
+            ..Access::default()
+        };
+        let openings = zone_filter(&Firewalld(default_zone), &access, &[22].into()).unwrap().openings;
+        let text = |Opening { source, ports }| {
+            let ports = ports.map_or("all".to_owned(), |(protocol, ports)| format!("{protocol} {ports:?}"));
+            format!("{}: {ports}", source.as_deref().unwrap_or("all"))
+        };
+        openings.into_iter().map(text).collect()
+    }
+
+    #[test]
+    fn pods_get_what_the_owners_zones_allow_and_servers_get_ssh_if_anybody_does() {
+        let always = open("");
+        assert_eq!(Vec::from_iter(&always), ["10.42.7.0/24: 6 5432..=5432", "all: 6 10250..=10250"]);
+        for (zone, added) in [
+            ("  ports: 8000-8010/udp", &["all: 17 8000..=8010"][..]),
+            ("  services: web", &["10.42.0.1: 6 22..=22", "all: 6 22..=22", "all: 6 443..=443"]),
+            (
+                "\trule family=\"ipv4\" source address=\"192.168.1.0/24\" service name=\"ssh\" accept",
+                &["10.42.0.1: 6 22..=22", "192.168.1.0/24: 6 22..=22"],
+            ),
+            (
+                "\trule family=\"ipv4\" source address=\"10.42.0.0/16\" port port=\"9000\" protocol=\"tcp\" accept",
+                &["10.42.0.0/16: 6 9000..=9000"],
+            ),
+            ("\trule port port=\"9000\" protocol=\"tcp\" reject", &[]),
+        ] {
+            assert_eq!(Vec::from_iter(&open(zone) - &always), added, "{zone}");
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use crate::filter::{Chain, Change, Filter, Rule};
 use crate::host::{Host, if_installed};
 use crate::rules::Hook;
+use crate::ssh::Passage;
 
 /// The table of one family and back end.
 #[derive(Debug, Clone, Copy)]
@@ -89,8 +90,10 @@ fn parse(listing: &str) -> Option<Filter> {
 }
 
 fn parse_rule(specification: &str) -> Rule {
-    let mut rule = Rule { handle: specification.to_owned(), ..Rule::default() };
-    let mut words = split(specification).into_iter();
+    let words = split(specification);
+    let passages = Passage::of_iptables(&words).into_iter().collect();
+    let mut rule = Rule { handle: specification.to_owned(), passages, ..Rule::default() };
+    let mut words = words.into_iter();
     while let Some(word) = words.next() {
         let mut value = || words.next().unwrap_or_default();
         match word.as_str() {
@@ -131,6 +134,7 @@ fn split(text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Access;
 
     #[test]
     fn only_a_chain_that_drops_by_default_gets_a_jump() {
@@ -144,21 +148,49 @@ mod tests {
             ("-A INPUT -m conntrack --ctstate INVALID -j DROP\n-A INPUT -p icmp -j DROP", false),
         ] {
             let filter = parse(&format!(":INPUT ACCEPT [0:0]\n{rules}")).unwrap();
-            assert_eq!(!filter.additions(&[], None).is_empty(), expected, "{rules}");
+            assert_eq!(!filter.additions(&Access::default(), &[].into()).is_empty(), expected, "{rules}");
         }
         assert!(parse("# Table `filter' is incompatible, use 'nft' tool.").is_none());
     }
 
+    fn access() -> Access {
+        Access {
+            open_ports: vec!["6443/tcp".parse().unwrap()],
+            cluster_ports: ["9100/tcp".parse().unwrap()].into(),
+            servers: ["10.42.0.1".parse().unwrap()].into(),
+        }
+    }
+
     #[test]
-    fn only_what_differs_is_written() {
-        let (before, ports) = (":INPUT DROP [0:0]\n-A INPUT -j f2b\n", ["6443/tcp".parse().unwrap()]);
-        let written = script(&parse(before).unwrap().additions(&ports, None)).replace("-I ", "-A ");
+    fn servers_reach_ssh_only_if_a_rule_of_the_owner_lets_somebody() {
+        let closed = ":INPUT DROP [0:0]\n-A INPUT -i lo -j ACCEPT\n-A INPUT -p icmp -j ACCEPT\n\
+            -A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT\n-A INPUT -j user\n-A limit -j ACCEPT";
+        for (rule, expected) in [
+            ("user -p tcp -m tcp --dport 80 -j ACCEPT", false),
+            ("user -p udp -m udp --dport 22 -j ACCEPT", false),
+            ("user -p tcp -m tcp --dport 22 -j DROP", false),
+            ("user -j LITEK8S-INPUT\n-A LITEK8S-INPUT -i litek8s0 -j ACCEPT", false),
+            ("user -s 192.168.1.0/24 -p tcp -m tcp --dport 22 -j ACCEPT", true),
+            ("user -i eth0 -p tcp -m multiport --dports 80,20:30 -j limit", true),
+            ("user ! -i lo -s 192.168.1.0/24 -j ACCEPT", true),
+        ] {
+            let filter = parse(&format!("{closed}\n-A {rule}")).unwrap();
+            let written = script(&filter.additions(&access(), &[22].into()));
+            let ssh = "-A LITEK8S-INPUT -i litek8s-wg -s 10.42.0.1 -p tcp --dport 22 ";
+            assert_eq!(written.contains(ssh), expected, "{rule}");
+        }
+    }
+
+    #[test]
+    fn only_what_differs_is_written_and_a_chain_that_accepts_all_pods_is_replaced() {
+        let (before, ssh) = (":INPUT DROP [0:0]\n-A INPUT -j f2b\n", [22].into());
+        let written = script(&parse(before).unwrap().additions(&access(), &ssh)).replace("-I ", "-A ");
         let after = parse(&format!("{before}{written}")).unwrap();
-        assert!(after.additions(&ports, None).is_empty());
-        assert_eq!(
-            after.additions(&[], None),
-            [Change::WriteChain("LITEK8S-INPUT", Hook::Input.rules(&[], None))]
-        );
+        assert!(after.additions(&access(), &ssh).is_empty());
+        let of_0_4_0 = "-A INPUT -j LITEK8S-INPUT\n\
+            -A LITEK8S-INPUT -i litek8s0 -m comment --comment \"from litek8s0\" -j ACCEPT";
+        let replaced = script(&parse(&format!("{before}{of_0_4_0}")).unwrap().additions(&access(), &ssh));
+        assert!(replaced.contains("-i litek8s+ -p tcp --dport 9100") && !replaced.contains("-i litek8s0"));
         let removal = "*filter\n-D INPUT -j LITEK8S-INPUT\n-F LITEK8S-INPUT\n-X LITEK8S-INPUT\nCOMMIT\n";
         assert_eq!(script(&after.removals()), removal);
     }

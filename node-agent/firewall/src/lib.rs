@@ -15,10 +15,12 @@ mod host;
 mod iptables;
 mod nftables;
 mod rules;
+mod ssh;
 mod survey;
 
+pub use firewalld::{Opening, ZoneFilter};
 pub use host::{Host, ThisHost};
 pub use iptables::has_legacy_filter;
 pub use nftables::is_own_table;
-pub use rules::{MANUAL_FIX, Port, TRANSLATED};
+pub use rules::{Access, MANUAL_FIX, Port, TRANSLATED};
 pub use survey::Survey;

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use crate::filter::{Chain, Change, Filter, Rule};
 use crate::host::{Host, if_installed};
 use crate::rules::Hook;
+use crate::ssh::{Passage, nft_values};
 
 /// iptables' tables besides `filter`. A rule of nft's would make them unreadable for it.
 const OF_IPTABLES: [&str; 3] = ["mangle", "raw", "security"];
@@ -124,7 +125,8 @@ fn parse(listing: &str) -> anyhow::Result<Filter> {
             filter.0.insert(chain.name, Chain { hook, policy_drops, rules: Vec::new() });
         }
         let Some(ListedRule { chain, handle, comment, expr }) = rule else { continue };
-        let mut rule = Rule { handle: handle.to_string(), comment, ..Rule::default() };
+        let mut rule =
+            Rule { handle: handle.to_string(), comment, passages: Passage::of_nft(&expr), ..Rule::default() };
         for statement in &expr {
             let entry = statement.as_object().map(Map::iter).and_then(|mut entries| entries.next());
             match entry.map(|(kind, body)| (kind.as_str(), body)) {
@@ -142,9 +144,7 @@ fn parse(listing: &str) -> anyhow::Result<Filter> {
 
 /// Whether a match is `ct state new`, or only asks for TCP or UDP.
 fn matches_new_connections(condition: &Value) -> bool {
-    let right = &condition["right"];
-    let values =
-        right.get("set").unwrap_or(right).as_array().map_or(std::slice::from_ref(right), Vec::as_slice);
+    let values = nft_values(&condition["right"]);
     condition["op"] != "!="
         && values.iter().any(|value| matches!(value.as_str(), Some("new" | "tcp" | "udp")))
 }
@@ -171,5 +171,39 @@ mod tests {
             assert_eq!(parse(&listing.to_string()).unwrap().drops_at(Hook::Input), expected, "{listing}");
         }
         assert!(identifier("a; b").is_err());
+    }
+
+    #[test]
+    fn ssh_counts_as_open_if_any_other_machine_may_connect() {
+        let test = |left: &Value, right: Value| json!({"match": {"op": "==", "left": left, "right": right}});
+        let header = |protocol: &str, field: &str| json!({"payload": {"protocol": protocol, "field": field}});
+        let (port, state) = (header("tcp", "dport"), json!({"ct": {"key": "state"}}));
+        let (link, accept) = (json!({"meta": {"key": "iifname"}}), json!({"accept": null}));
+        let map = |key: &Value, elements: Value| json!([{"vmap": {"key": key, "data": {"set": elements}}}]);
+        for (statements, expected) in [
+            (json!([test(&link, json!("lo")), accept]), false),
+            (json!([test(&state, json!(["established", "related"])), accept]), false),
+            (json!([test(&header("ip", "protocol"), json!("icmp")), accept]), false),
+            (json!([test(&header("udp", "dport"), json!(22)), accept]), false),
+            (json!([test(&port, json!({"set": [80, 443]})), accept]), false),
+            (json!([test(&port, json!(22)), {"drop": null}]), false),
+            (map(&state, json!([["established", accept], ["invalid", {"drop": null}]])), false),
+            (
+                json!([
+                    test(&link, json!("eth0")),
+                    test(&port, json!({"set": [80, {"range": [20, 30]}]})),
+                    accept
+                ]),
+                true,
+            ),
+            (json!([test(&port, json!("@allowed")), {"counter": {}}, accept]), true),
+            (map(&link, json!([["lo", accept], ["eth0", {"jump": {"target": "lan"}}]])), true),
+        ] {
+            let listing = json!({"nftables": [
+                {"chain": {"family": "inet", "table": "t", "name": "c", "type": "filter", "hook": "input", "policy": "drop"}},
+                {"rule": {"chain": "c", "handle": 2, "expr": statements}},
+                {"rule": {"chain": "lan", "handle": 3, "expr": [test(&port, json!(22)), accept]}}]});
+            assert_eq!(parse(&listing.to_string()).unwrap().opens(22), expected, "{statements}");
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! All that our chains accept, in the syntax of iptables and of nft. Pure.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
@@ -20,15 +22,29 @@ pub const MANUAL_FIX: &str = "With iptables, Docker or ufw, run `iptables -I INP
     --permanent --zone=trusted --add-interface=litek8s{0,-wg,-dns,-vx,-gw}; firewall-cmd --reload`";
 
 const BRIDGE: &str = "litek8s0";
+const MESH: &str = "litek8s-wg";
 /// The pods' bridge, the mesh, the link to the node's DNS server, and the tunnels for the clients of Services and of
 /// gateways.
-pub(crate) const INTERFACES: [&str; 5] = [BRIDGE, "litek8s-wg", "litek8s-dns", "litek8s-vx", "litek8s-gw"];
+pub(crate) const INTERFACES: [&str; 5] = [BRIDGE, MESH, "litek8s-dns", "litek8s-vx", "litek8s-gw"];
 
 /// ICMP and ICMPv6, which the mesh, probes and neighbour discovery need.
 const ICMP: [u8; 2] = [1, 58];
+pub(crate) const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
+
+/// Who may connect to the machine's own ports, besides those whom the owner's rules allow.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    /// The ports for everybody.
+    pub open_ports: Vec<Port>,
+    /// The ports for pods and the mesh.
+    pub cluster_ports: BTreeSet<Port>,
+    /// The servers' addresses in the mesh. They reach SSH if the owner allows anybody to.
+    pub servers: BTreeSet<IpAddr>,
+}
 
 /// A port of the machine, written `6443/tcp`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Port {
     number: NonZeroU16,
     protocol: &'static str,
@@ -43,13 +59,6 @@ impl FromStr for Port {
             Some(Self { number: number.parse().ok()?, protocol })
         });
         port.ok_or_else(|| "write a port with tcp or udp, as in 6443/tcp".to_owned())
-    }
-}
-
-impl Port {
-    /// As an element of a zone of firewalld.
-    pub(crate) fn xml(self) -> String {
-        format!("  <port port=\"{}\" protocol=\"{}\"/>\n", self.number, self.protocol)
     }
 }
 
@@ -81,6 +90,7 @@ pub(crate) enum Accept {
     /// By its number, which the programs of both families accept.
     ClusterProtocol(u8),
     ClusterPort(Port),
+    Ssh(IpAddr, u16),
 }
 
 impl Hook {
@@ -102,24 +112,29 @@ impl Hook {
         }
     }
 
-    /// The rules of our chain. A neighbour that routes to a pod's own address matches none. With `cluster_ports`, pods
-    /// and the mesh get only those of the machine's ports.
-    pub(crate) fn rules(self, ports: &[Port], cluster_ports: Option<&[Port]>) -> Vec<Accept> {
-        let from = INTERFACES.into_iter().map(Accept::From).chain([Accept::Services]);
-        let open = ports.iter().copied().map(Accept::Port);
-        match (self, cluster_ports) {
-            (Self::Input, None) => from.chain(open).collect(),
-            (Self::Input, Some(own)) => {
-                let always = [Accept::ClusterReplies, Accept::Services]
+    /// The rules of our chain. A neighbour that routes to a pod's own address matches none.
+    pub(crate) fn rules(self, access: &Access, ssh_ports: &[u16]) -> Vec<Accept> {
+        match self {
+            Self::Input => {
+                let ssh = |server: &IpAddr| {
+                    Vec::from_iter(ssh_ports.iter().map(|port| Accept::Ssh(*server, *port)))
+                };
+                [Accept::ClusterReplies, Accept::Services]
                     .into_iter()
-                    .chain(ICMP.map(Accept::ClusterProtocol));
-                always.chain(own.iter().copied().map(Accept::ClusterPort)).chain(open).collect()
+                    .chain(ICMP.map(Accept::ClusterProtocol))
+                    .chain(access.cluster_ports.iter().copied().map(Accept::ClusterPort))
+                    .chain(access.servers.iter().flat_map(ssh))
+                    .chain(access.open_ports.iter().copied().map(Accept::Port))
+                    .collect()
             }
-            (Self::Forward, _) => from
+            Self::Forward => INTERFACES
+                .into_iter()
+                .map(Accept::From)
+                .chain([Accept::Services])
                 .chain(INTERFACES.map(Accept::RepliesTo))
                 .chain([Accept::HostPorts, Accept::TrustedLan])
                 .collect(),
-            (Self::Output, _) => INTERFACES.into_iter().map(Accept::To).chain([Accept::Services]).collect(),
+            Self::Output => INTERFACES.into_iter().map(Accept::To).chain([Accept::Services]).collect(),
         }
     }
 }
@@ -138,6 +153,7 @@ impl Accept {
             Self::ClusterReplies => "replies from the cluster".to_owned(),
             Self::ClusterProtocol(number) => format!("protocol {number} from the cluster"),
             Self::ClusterPort(port) => format!("port {port} from the cluster"),
+            Self::Ssh(server, port) => format!("SSH port {port} from the server {server}"),
         }
     }
 
@@ -157,6 +173,7 @@ impl Accept {
             Self::ClusterPort(Port { number, protocol }) => {
                 format!("-i litek8s+ -p {protocol} --dport {number}")
             }
+            Self::Ssh(server, port) => format!("-i {MESH} -s {server} -p tcp --dport {port}"),
         };
         format!("{matches} -m comment --comment {:?} -j ACCEPT", self.comment())
     }
@@ -174,6 +191,10 @@ impl Accept {
             Self::ClusterProtocol(number) => format!("iifname \"litek8s*\" meta l4proto {number}"),
             Self::ClusterPort(Port { number, protocol }) => {
                 format!("iifname \"litek8s*\" {protocol} dport {number}")
+            }
+            Self::Ssh(server, port) => {
+                let family = if server.is_ipv4() { "ip" } else { "ip6" };
+                format!("iifname {MESH:?} {family} saddr {server} tcp dport {port}")
             }
         };
         format!("{matches} accept comment {:?}", self.comment())

@@ -1,13 +1,17 @@
 //! All firewalls of a machine at one moment. A failure with one of them does not keep the others from being handled.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
 
 use crate::filter::{Change, Filter};
+use crate::firewalld::ZoneFilter;
 use crate::host::Host;
-use crate::rules::{Hook, Port};
-use crate::{firewalld, iptables, nftables};
+use crate::rules::{Access, Hook, Port};
+use crate::{firewalld, iptables, nftables, ssh};
+
+const FIREWALLD_IS_SILENT: &str = "firewalld has rules, and `firewall-cmd --state` fails";
 
 /// What was found on a machine. Its methods block while they run the machine's programs.
 pub struct Survey<'a> {
@@ -22,6 +26,14 @@ enum Table {
     Iptables(String),
     /// `FAMILY NAME`
     Nftables(String),
+}
+
+impl Table {
+    /// Whether it sees the packets of this address's family.
+    fn filters(&self, address: IpAddr) -> bool {
+        let (Self::Iptables(name) | Self::Nftables(name)) = self;
+        name.starts_with("inet ") || name.starts_with("ip6") == address.is_ipv6()
+    }
 }
 
 impl fmt::Display for Table {
@@ -53,7 +65,7 @@ impl<'a> Survey<'a> {
         tables.retain(|table| !table.contains(" firewalld"));
         // At its start it writes its rules before it answers.
         if tables.len() < count && !has_firewalld {
-            unreadable.push("firewalld has rules, and `firewall-cmd --state` fails".to_owned());
+            unreadable.push(FIREWALLD_IS_SILENT.to_owned());
         }
         for table in tables {
             match nftables::read(host, &table) {
@@ -102,29 +114,30 @@ impl<'a> Survey<'a> {
         if self.has_firewalld { firewalld::check(self.host, ports).context("firewalld") } else { Ok(()) }
     }
 
-    /// Lets the traffic of pods and Services pass, and opens `ports` of the machine. Writes only what differs.
+    /// What has to be filtered in firewalld's place; `None` without firewalld.
     ///
     /// # Errors
-    /// Names each firewall that could not be read or changed.
-    pub fn allow(self, ports: &[Port]) -> anyhow::Result<()> {
-        self.allow_limited(ports, None)
+    /// When firewalld does not answer.
+    pub fn zone_filter(&self, access: &Access) -> anyhow::Result<Option<ZoneFilter>> {
+        ensure!(!self.unreadable.iter().any(|why| why == FIREWALLD_IS_SILENT), FIREWALLD_IS_SILENT);
+        let read = || firewalld::zone_filter(self.host, access, &ssh::ports(self.host)).context("firewalld");
+        self.has_firewalld.then(read).transpose()
     }
 
-    /// As [`allow`](Self::allow). With `cluster_ports`, the machine's other ports are left to its own rules, also for pods
-    /// and the mesh.
+    /// Lets the traffic of pods and Services pass, and grants `access`. The machine's other ports are left to the
+    /// owner's rules, and with firewalld to the [`zone_filter`](Self::zone_filter). Writes only what differs.
     ///
     /// # Errors
     /// Names each firewall that could not be read or changed.
-    pub fn allow_limited(self, ports: &[Port], cluster_ports: Option<&[Port]>) -> anyhow::Result<()> {
-        let tables = self
-            .filters
-            .iter()
-            .map(|(table, filter)| self.write(table, &filter.additions(ports, cluster_ports)));
-        let of_zone = cluster_ports.map(|own| [own, ports].concat());
-        let zone = self
-            .has_firewalld
-            .then(|| firewalld::add_zone(self.host, of_zone.as_deref()).context("firewalld"));
-        combine(&self.unreadable, tables.chain(zone).chain([self.check_firewalld(ports)]))
+    pub fn allow(self, access: &Access) -> anyhow::Result<()> {
+        let ssh_ports = ssh::ports(self.host);
+        let tables = self.filters.iter().map(|(table, filter)| {
+            let mut access = access.clone();
+            access.servers.retain(|server| table.filters(*server));
+            self.write(table, &filter.additions(&access, &ssh_ports))
+        });
+        let zone = self.has_firewalld.then(|| firewalld::add_zone(self.host).context("firewalld"));
+        combine(&self.unreadable, tables.chain(zone).chain([self.check_firewalld(&access.open_ports)]))
     }
 
     /// Removes all that [`allow`](Self::allow) has added. A table that cannot be read is taken to have none of it.

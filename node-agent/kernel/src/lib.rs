@@ -63,7 +63,7 @@ pub use forwarding::enable_forwarding;
 pub use host_addresses::{HostAddress, HostAddresses};
 pub use host_networks::HostNetwork;
 pub use kernel::{Applied, Kernel};
-pub use links::{Link, Links, pod_link, pod_link_number};
+pub use links::{Link, LinkKind, Links, pod_link, pod_link_number};
 pub use litek8s_plan::pods::PortMapping;
 pub use master::Master;
 pub use monitor::{Monitor, Notice};

@@ -46,6 +46,23 @@ pub struct Link {
     pub mac: Option<[u8; 6]>,
     /// The MTU in bytes.
     pub mtu: u32,
+    /// What it leads to.
+    pub kind: LinkKind,
+    /// The index of the bridge or bond whose port it is.
+    pub master: Option<u32>,
+}
+
+/// What a link leads to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkKind {
+    /// A network card, or a VLAN, bond, macvlan or ipvlan on top of one.
+    Cable,
+    /// One end of a veth pair.
+    Veth,
+    /// A bridge.
+    Bridge,
+    /// Loopback, a tunnel, or anything else.
+    Other,
 }
 
 /// The links of one namespace.
@@ -465,6 +482,20 @@ pub(crate) fn link_of(message: &LinkMessage) -> Option<Link> {
         wireguard: kind == Some(&InfoKind::Wireguard),
         mac,
         mtu: mtu.unwrap_or_default(),
+        kind: match kind {
+            None if message.header.flags.contains(LinkFlags::Loopback) => LinkKind::Other,
+            None | Some(InfoKind::Vlan | InfoKind::Bond | InfoKind::MacVlan | InfoKind::IpVlan) => {
+                LinkKind::Cable
+            }
+            Some(InfoKind::Dsa | InfoKind::Team) => LinkKind::Cable,
+            Some(InfoKind::Veth) => LinkKind::Veth,
+            Some(InfoKind::Bridge) => LinkKind::Bridge,
+            Some(_) => LinkKind::Other,
+        },
+        master: message.attributes.iter().find_map(|attribute| match attribute {
+            LinkAttribute::Controller(index) => Some(*index),
+            _ => None,
+        }),
     })
 }
 

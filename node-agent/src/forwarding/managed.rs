@@ -4,58 +4,79 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use litek8s_client::Backoff;
+use litek8s_client::{Backoff, Client};
+use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::files;
-use litek8s_firewall::{Port, Survey, ThisHost, has_legacy_filter, is_own_table};
+use litek8s_firewall::{Access, Survey, ThisHost, has_legacy_filter, is_own_table};
 use litek8s_kernel::{KernelError, Netns, TableWatch, TableWriter};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+
+use super::cluster_access::{Needs, Watches};
+use super::zone_filter;
 
 /// The table in which an earlier agent marked connections, in family `inet`.
 const OBSOLETE_TABLE: &str = "litek8s-firewall";
 /// An empty file in the state directory, from before the first change until after the removal. Without it the firewall
 /// is not even read.
 const MARKER: &str = "manages-firewall";
+const NEEDS_FILE: &str = "firewall.json";
+/// How long the rules of an earlier agent stay as they are, if it has not saved what the cluster needs.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The least time between two passes, each of which runs several programs.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the rules of `iptables-legacy` are read, if it has any.
 const LEGACY_INTERVAL: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(MIN_INTERVAL, Duration::from_secs(300));
-/// What nodes and pods use of a machine, beside the ports that its flags name: DNS and its relay for the clients of
-/// gateways, the API and Raft, and the two VXLAN links.
-const CLUSTER_PORTS: &str = "53/udp 53/tcp 10253/udp 10253/tcp 6443/tcp 6444/tcp 8474/udp 8475/udp";
-
-/// The ports that `--strict-firewall` passes from pods and the mesh. A `kubelet` port of 0 is none.
-pub(super) fn cluster_ports(kubelet: u16) -> Vec<Port> {
-    format!("{CLUSTER_PORTS} {kubelet}/tcp").split(' ').filter_map(|port| port.parse().ok()).collect()
-}
 
 pub(super) struct ManagedFirewall {
-    ports: Vec<Port>,
-    /// `None` for all.
-    cluster_ports: Option<Vec<Port>>,
+    client: Client,
+    of_flags: Access,
     marker: PathBuf,
+    checkpoint: Checkpoint,
+    /// What the checkpoint has.
+    saved: Option<Needs>,
     others: TableWatch,
+    zone_table: TableWriter,
+    /// Whether `zone_table` may exist.
+    has_zone_table: bool,
 }
 
 impl ManagedFirewall {
     pub(super) fn open(
         netns: &Netns,
         state_dir: &Path,
-        ports: Vec<Port>,
-        cluster_ports: Option<Vec<Port>>,
+        client: Client,
+        of_flags: Access,
     ) -> Result<Self, KernelError> {
         TableWriter::open(netns, OBSOLETE_TABLE)?.remove()?;
-        let others = TableWatch::of_others(netns, is_own_table)?;
-        Ok(Self { ports, cluster_ports, marker: state_dir.join(MARKER), others })
+        let checkpoint = Checkpoint::new(state_dir, NEEDS_FILE);
+        let saved = checkpoint.load().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to load the ports of hostNetwork pods; they stay closed until a server answers");
+            None
+        });
+        Ok(Self {
+            client,
+            of_flags,
+            marker: state_dir.join(MARKER),
+            checkpoint,
+            saved,
+            others: TableWatch::of_others(netns, is_own_table)?,
+            zone_table: TableWriter::open(netns, zone_filter::TABLE)?,
+            has_zone_table: true,
+        })
     }
 
     /// Never returns. Reports in `failure` why the last pass has failed.
     pub(super) async fn run(mut self, failure: &watch::Sender<Option<String>>) {
-        let mut backoff = BACKOFF;
+        let (mut backoff, mut watches) = (BACKOFF, Watches::new(&self.client));
+        let mut needs = self.saved.clone().unwrap_or_default();
+        if self.saved.is_none() && self.marker.exists() {
+            let _ = timeout(LIST_TIMEOUT, watches.listed(&mut needs)).await;
+        }
         loop {
-            let error = self.sync().await.err().map(|error| format!("{error:#}"));
+            let error = self.sync(&needs).await.err().map(|error| format!("{error:#}"));
             let is_new = failure.send_replace(error.clone()) != error;
             match &error {
                 Some(error) if is_new => {
@@ -67,21 +88,45 @@ impl ManagedFirewall {
             sleep(MIN_INTERVAL).await;
             tokio::select! {
                 () = self.others.changed() => {}
+                () = watches.changed(&mut needs) => {}
+                () = self.zone_table.changed() => {}
                 () = legacy_is_due() => {}
                 () = sleep(backoff.next_delay()), if error.is_some() => {}
             }
         }
     }
 
-    async fn sync(&mut self) -> anyhow::Result<()> {
+    async fn sync(&mut self, needs: &Needs) -> anyhow::Result<()> {
         if !self.marker.exists() {
             files::write_private(&self.marker, b"").with_context(|| self.marker.display().to_string())?;
         }
-        let (ports, cluster_ports) = (self.ports.clone(), self.cluster_ports.clone());
-        spawn_blocking(move || {
-            Survey::of(&ThisHost::default()).allow_limited(&ports, cluster_ports.as_deref())
+        let access = needs.added_to(self.of_flags.clone());
+        let (zone, allowed) = spawn_blocking(move || {
+            let host = ThisHost::default();
+            let survey = Survey::of(&host);
+            (survey.zone_filter(&access), survey.allow(&access))
         })
-        .await?
+        .await?;
+        // While firewalld does not answer, the table stays as it is.
+        let filtered = zone.and_then(|zone| {
+            if let Some(zone) = &zone {
+                self.zone_table.sync(&zone_filter::table(zone))?;
+            } else if self.has_zone_table {
+                self.zone_table.remove()?;
+            }
+            self.has_zone_table = zone.is_some();
+            Ok(())
+        });
+        allowed.and(filtered).and(self.save(needs).await)
+    }
+
+    async fn save(&mut self, needs: &Needs) -> anyhow::Result<()> {
+        if self.saved.as_ref() != Some(needs) {
+            let (checkpoint, copy) = (self.checkpoint.clone(), needs.clone());
+            spawn_blocking(move || checkpoint.save(&copy)).await?.context(NEEDS_FILE)?;
+            self.saved = Some(needs.clone());
+        }
+        Ok(())
     }
 }
 
@@ -105,7 +150,10 @@ pub(super) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
             survey.remove()
         })
         .await??;
-        TableWriter::open(&Netns::current()?, OBSOLETE_TABLE)?.remove()?;
+        for table in [OBSOLETE_TABLE, zone_filter::TABLE] {
+            TableWriter::open(&Netns::current()?, table)?.remove()?;
+        }
+        Checkpoint::new(state_dir, NEEDS_FILE).remove()?;
         std::fs::remove_file(&marker).with_context(|| marker.display().to_string())?;
     }
     Ok(())

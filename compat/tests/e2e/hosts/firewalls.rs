@@ -10,9 +10,11 @@ use litek8s_compat::{Background, Cluster, eventually, tool, within};
 use litek8s_lab::{Member, Role, Runtime};
 
 use super::{NODE, on_node};
+use crate::forwarding::make_router;
 
 const MANAGED: &str = "--manage-firewall true --open-port 9001/tcp";
-const STRICT: &str = "--manage-firewall true --open-port 9001/tcp --strict-firewall true";
+/// The last flag has no effect, but units of 0.4.0 may have it.
+const OF_0_4_0: &str = "--manage-firewall true --open-port 9001/tcp --strict-firewall false";
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Machine {
@@ -25,11 +27,16 @@ struct Machine {
 
 impl Machine {
     async fn up(name: &str) -> Result<Self> {
+        Self::among(name, 1).await
+    }
+
+    async fn among(name: &str, nodes: u8) -> Result<Self> {
         let (files, packages) = (tempfile::tempdir()?, tool("firewalls")?);
         let functions = files.path().join("firewalls.sh");
         fs::write(&functions, include_str!("firewalls.sh"))?;
         let preamble = format!(". {functions:?}; mount_packages {packages:?}");
-        let cluster = Cluster::with_pods(name, 1, Runtime::Auto, &["busybox"]).await?;
+        let cluster = Cluster::with_pods(name, nodes, Runtime::Auto, &["busybox"]).await?;
+        make_router(&cluster, &NODE).await?;
         cluster.kubectl.apply(include_str!("web.yaml"))?;
         cluster.run(&Member::Outside, &["ip", "route", "replace", "10.42.0.0/16", "via", "192.0.2.1"])?;
         let machine = Self { _outside: cluster.responder(&Member::Outside, 8080)?, cluster, files, preamble };
@@ -85,11 +92,11 @@ impl Machine {
         })
     }
 
-    /// A pod's own address, a port of the machine, and a port that another program translates.
-    fn closed_urls(&self) -> Result<[String; 3]> {
+    /// A pod's own address, a port of the machine, one that a pod there declares, and a port that another program translates.
+    fn closed_urls(&self) -> Result<[String; 4]> {
         self.run("foreign_dnat")?;
         let pod = self.cluster.kubectl.ok(&["get", "pod", "web", "-o", "jsonpath={.status.podIP}"])?;
-        Ok([(pod.trim(), 80), ("192.0.2.1", 9000), ("192.0.2.1", 7000)]
+        Ok([(pod.trim(), 80), ("192.0.2.1", 9000), ("192.0.2.1", 9002), ("192.0.2.1", 7000)]
             .map(|(ip, port)| format!("http://{ip}:{port}/")))
     }
 
@@ -105,22 +112,22 @@ impl Machine {
         self.passes_all_but(&self.closed_urls()?)
     }
 
-    /// Waits until a pod reaches a port that the host's firewall closes, or until it does not.
-    fn await_port_for_pods(&self, is_open: bool) -> Result<()> {
-        let fetch = "timeout 5 wget -Y off -qO- http://192.0.2.1:9000/ || echo closed";
-        self.cluster.pod("web").await_output(fetch, if is_open { "host\n" } else { "closed\n" })
+    /// Waits until a pod reaches a port of the machine, or until it does not.
+    fn await_port_for_pods(&self, port: u16, is_open: bool) -> Result<()> {
+        let fetch = format!("timeout 5 wget -Y off -qO- http://192.0.2.1:{port}/ || echo closed");
+        self.cluster.pod("web").await_output(&fetch, if is_open { "host\n" } else { "closed\n" })
     }
 
     /// The pod also reaches the API and the kubelet, and the node the pod.
     fn passes_only_the_clusters_ports(&self) -> Result<()> {
-        self.await_port_for_pods(false)?;
         self.await_traffic()?;
+        self.await_port_for_pods(9002, true)?;
         self.cluster
             .pod("web")
             .shell("timeout 5 nc 10.43.0.1 443 </dev/null && timeout 5 nc 192.0.2.1 10250 </dev/null")?;
         let pod = self.cluster.pod("web").get("{.status.podIP}")?;
         ensure!(self.cluster.ask(&NODE, &format!("http://{pod}/"), None)? == "web");
-        self.await_port_for_pods(false)
+        self.await_port_for_pods(9000, false)
     }
 
     fn doctor(&self) -> Result<String> {
@@ -162,17 +169,14 @@ async fn iptables_and_nftables_pass_pods_and_services_and_nothing_else() -> Resu
     machine.run("load_iptables iptables-nft")?;
     machine.await_traffic()?;
     ensure!(machine.run("list_iptables iptables-nft")?.matches("-j LITEK8S").count() == 2);
-    machine.await_port_for_pods(true)?;
-    machine.restart_agent(STRICT).await?;
     machine.passes_only_the_clusters_ports()?;
     machine.switch_off("list_iptables iptables-nft", &before).await?;
 
     let before = machine.run("load_nftables; nft list table inet filter")?;
-    machine.restart_agent(MANAGED).await?;
+    machine.restart_agent(OF_0_4_0).await?;
     machine.await_traffic()?;
     machine.run("load_nftables")?;
     machine.passes_only_ours()?;
-    machine.restart_agent(STRICT).await?;
     machine.passes_only_the_clusters_ports()?;
     machine.clean_up()?;
     ensure!(machine.run("nft list table inet filter")? == before);
@@ -189,6 +193,7 @@ mod long {
         let before = machine.run(&format!("start_ufw >&2; {list}"))?;
         machine.restart_agent(MANAGED).await?;
         machine.passes_only_ours()?;
+        machine.passes_only_the_clusters_ports()?;
         machine.run("ip6tables -C FORWARD -j LITEK8S-FORWARD; ufw reload")?;
         machine.passes_only_ours()?;
         machine.cluster.lab.reboot(&NODE).await?;
@@ -209,24 +214,60 @@ mod long {
     }
 
     #[tokio::test]
+    async fn a_server_reaches_ssh_through_the_mesh_if_the_owner_allows_ssh_from_the_lan() -> Result<()> {
+        let machine = Machine::among("sshd", 2).await?;
+        let (cluster, other) = (&machine.cluster, Member::Node(2));
+        let _sshd = cluster.responder(&NODE, 22)?;
+        let address = cluster.api().value(&["node", "node-1"], "{.spec.podCIDR}")?.replace(".0/24", ".1");
+        let url = format!("http://{address}:22/");
+        let await_ssh = |is_open: bool| {
+            within(TIMEOUT, "SSH to open or close", || {
+                cluster.run(&other, &["ping", "-c1", "-W1", &address]).context("the mesh is down")?;
+                ensure!(cluster.ask(&other, &url, None).is_ok() == is_open, "it has not");
+                Ok(())
+            })
+        };
+        let set_role = |role: &str| {
+            let label = format!("node-role.kubernetes.io/control-plane{role}");
+            cluster.kubectl.ok(&["label", "node", "node-2", &label])
+        };
+        machine.run("load_nftables; nft insert rule inet filter input udp dport 51820 accept")?;
+        machine.restart_agent(MANAGED).await?;
+        set_role("=true")?;
+        machine.await_traffic()?;
+        await_ssh(false).context("nobody may connect")?;
+        machine.run("nft insert rule inet filter input ip saddr 192.0.2.0/24 tcp dport 22 accept")?;
+        await_ssh(true)?;
+        set_role("-")?;
+        await_ssh(false).context("from a node that is no server")?;
+
+        set_role("=true")?;
+        machine.run("nft delete table inet filter; start_firewalld")?;
+        machine.run("firewall-cmd --remove-service=ssh; firewall-cmd --add-port=51820/udp")?;
+        await_ssh(false).context("nobody may connect through firewalld")?;
+        machine.run("firewall-cmd --add-rich-rule='rule family=ipv4 source address=192.0.2.0/24 service name=ssh accept'")?;
+        await_ssh(true)?;
+        machine.cluster.passed()
+    }
+
+    #[tokio::test]
     async fn firewalld_gets_a_zone_and_keeps_its_runtime_rules() -> Result<()> {
         let machine = Machine::up("firewalld").await?;
         machine.run("start_firewalld; firewall-cmd --add-port=9001/tcp")?;
         ensure!(machine.doctor()?.contains("but not a pod"));
         machine.restart_agent(MANAGED).await?;
         // firewalld itself passes whatever is translated.
-        let passes = || machine.passes_all_but(&machine.closed_urls()?[..2]);
+        let passes = || machine.passes_all_but(&machine.closed_urls()?[..3]);
         passes()?;
+        machine.passes_only_the_clusters_ports().context("before a reload")?;
+        machine.run("firewall-cmd --add-port=9000/tcp")?;
+        machine.await_port_for_pods(9000, true)?;
         machine.run("firewall-cmd --permanent --add-port=9001/tcp; firewall-cmd --reload")?;
         passes()?;
         machine.cluster.lab.reboot(&NODE).await?;
         machine.cluster.await_agent(&NODE)?;
         machine.run("start_firewalld; firewall-cmd --zone=litek8s --query-interface=litek8s0")?;
         passes()?;
-        machine.await_port_for_pods(true)?;
-        machine.restart_agent(STRICT).await?;
-        eventually("the zone", || machine.run("grep reject /etc/firewalld/zones/litek8s.xml"))?;
-        machine.run("firewall-cmd --reload")?;
         machine.passes_only_the_clusters_ports()?;
         machine.clean_up()?;
         machine.run("! grep -r litek8s /etc/firewalld")?;

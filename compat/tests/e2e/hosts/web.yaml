@@ -1,4 +1,5 @@
 # A pod behind the LoadBalancer port 8080 and the host port 8081, and one on the node's port 9000 behind 8082.
+# The second one also listens on 9001 and 9002, and declares only 9002.
 apiVersion: v1
 kind: Pod
 metadata: {name: web, labels: {app: web}}
@@ -14,11 +15,13 @@ apiVersion: v1
 kind: Pod
 metadata: {name: host, labels: {app: host}}
 spec:
+  nodeName: node-1
   hostNetwork: true
   containers:
   - name: main
     image: localhost/busybox:debian
-    command: [sh, -c, "mkdir -p /w; echo host >/w/index.html; httpd -p 9001 -h /w; exec httpd -f -p 9000 -h /w"]
+    command: [sh, -c, "mkdir -p /w; echo host >/w/index.html; httpd -p 9001 -h /w; httpd -p 9002 -h /w; exec httpd -f -p 9000 -h /w"]
+    ports: [{containerPort: 9002}]
 ---
 apiVersion: v1
 kind: Service

@@ -5,6 +5,7 @@ use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Member, Role};
 
 use super::{HOME, ONE, TWO, has_kind, neighbours, prints};
+use crate::forwarding::make_router;
 use crate::homes::{Mesh, pod};
 
 const LABEL: &str = "litek8s.dev/trusted-lan";
@@ -101,6 +102,8 @@ async fn pods_are_routed_while_that_works_and_keep_their_connections() -> Result
 async fn only_the_trusted_lan_may_send_with_a_neighbours_pod_addresses() -> Result<()> {
     let mesh = neighbours("pathforged").await?;
     let cluster = &mesh.cluster;
+    // Otherwise the node would forward nothing of the device's, whatever its address.
+    make_router(cluster, &TWO).await?;
     let (target, borrowed) = (mesh.address(&TWO)?.to_string(), mesh.address(&ONE)?.to_string());
     let device = cluster.lab.add_host("device", &HOME, 77).await?;
     let other_link = format!(
