@@ -1,6 +1,7 @@
 //! Services: ports that nodes cannot give them, and why one has no endpoint. Pure.
 
 mod addresses;
+mod endpoint_nodes;
 mod endpoint_ports;
 mod reachability;
 
@@ -83,6 +84,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         }
     }
     report.findings.extend(endpoint_ports::findings(cluster));
+    report.findings.extend(endpoint_nodes::findings(cluster));
     report.findings.extend(services.iter().flat_map(Reported::findings));
     report.findings.extend(services.iter().filter_map(alias_of_address));
     let preserving = services

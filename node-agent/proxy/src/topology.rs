@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::client_address::{ANNOTATION_TUNNEL, TunnelReport, agent_release};
 use litek8s_crds::names::{ANNOTATION_WIREGUARD_PATHS, ANNOTATION_WIREGUARD_PUBLIC_KEY};
-use litek8s_plan::mesh::pod_side;
+use litek8s_plan::mesh::{is_private, pod_side};
 use serde::{Deserialize, Serialize};
 
 use crate::marks::device_mark;
@@ -241,13 +241,16 @@ impl Topology {
         self.mesh_address(node, address).filter(|_| has_tunnel)
     }
 
-    /// Whether a hand-written endpoint with this address and `nodeName` is a device on that node's LAN.
+    /// Whether a hand-written endpoint with this address and `nodeName` is a device on that node's LAN. A private address
+    /// remains one while that Node is deleted or has just registered, because here it may be another machine's.
     pub(crate) fn is_device(&self, address: IpAddr, node: &str) -> bool {
         let is_other_machine =
             |node: &NodeInfo| !node.addresses.contains(&address) && !node.other_addresses.contains(&address);
+        let serves_devices = |node: &str| self.nodes.get(node).is_some_and(|node| node.serves_devices);
         self.mesh
             && !self.is_in_pod_network(address)
-            && self.nodes.get(node).is_some_and(|node| node.serves_devices && is_other_machine(node))
+            && self.nodes.get(node).is_none_or(is_other_machine)
+            && (serves_devices(node) || is_private(address) && serves_devices(&self.node))
     }
 
     /// The way to such a device. A node that is `on_link` shares its LAN with this one.
@@ -256,13 +259,15 @@ impl Topology {
             return DeviceWay::None;
         };
         let shares_site = node == self.node || on_link || own.zone.is_some() && own.zone == other.zone;
-        if shares_site || own.has_tunnel_problem || other.has_tunnel_problem {
+        if shares_site {
             return DeviceWay::Direct;
         }
         let has_family =
             |node: &NodeInfo| node.pod_networks.iter().any(|pods| pods.addr().is_ipv4() == address.is_ipv4());
-        if !has_family(own) || !has_family(other) {
-            return DeviceWay::Direct;
+        let can_tunnel = |node: &NodeInfo| !node.has_tunnel_problem && has_family(node);
+        if !other.serves_devices || !can_tunnel(own) || !can_tunnel(other) {
+            // Only a public address means the same machine in every site.
+            return if is_private(address) { DeviceWay::None } else { DeviceWay::Direct };
         }
         // The kernel delivers packets to an own address before it looks at any route.
         let is_open = matches!(other.tunnel, Some(TunnelState::Ready(_))) && !self.is_own_address(address);

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, within};
-use litek8s_lab::{Home, Layout, Member};
+use litek8s_lab::{Home, Layout, Member, Role};
 use serde_json::json;
 
 use super::{ONE, TWO};
@@ -96,5 +96,15 @@ async fn a_published_device_is_reached_from_every_site_and_nothing_else_is() -> 
     reaches(cluster, &pod(&ONE), &format!("{DEVICE}:81"), &nas)?;
     reaches(cluster, &pod(&TWO), DEVICE, &printer)?;
     reaches(cluster, &pod(&SERVER), &of_printer, &printer)?;
+
+    // Without its Node, the NAS is not mistaken for the printer, which has the same address in the second home.
+    cluster.lab.kill(Role::Agent, &ONE)?;
+    cluster.kubectl.ok(&["delete", "node", "node-1"])?;
+    let ask = || cluster.ask(&pod(&TWO), &format!("http://{of_nas}/"), None).ok();
+    within(GUARD, "the Service to stop answering", || {
+        let answers = [ask(), ask(), ask()];
+        ensure!(answers.iter().all(Option::is_none), "{answers:?}");
+        Ok(())
+    })?;
     cluster.passed()
 }

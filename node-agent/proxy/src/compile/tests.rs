@@ -186,3 +186,41 @@ fn a_slice_that_is_labelled_headless_gets_no_more_traffic() {
     let events = [&service("web", 1, &json!({})), &plain, &labelled].map(applied);
     assert_eq!(at(&compiled(events), "10.43.0.1:80"), "Reject");
 }
+
+#[test]
+fn a_private_device_is_never_reached_by_the_routes_of_another_site() {
+    use litek8s_crds::client_address::ANNOTATION_TUNNEL;
+
+    let agent = |name: &str, number: u8, zone: &str, problem: Value| {
+        let tunnel = json!({"bootID": "", "problem": problem}).to_string();
+        json!({
+            "metadata": {"name": name, "labels": {"topology.kubernetes.io/zone": zone},
+                "annotations": {names::ANNOTATION_WIREGUARD_PATHS: "{}", ANNOTATION_TUNNEL: tunnel}},
+            "spec": {"podCIDRs": [format!("10.42.{number}.0/24")]},
+            "status": {"nodeInfo": {"kubeletVersion": "v1.37.0+0.4.0-litek8s"}},
+        })
+    };
+    let registered = |node: Value| {
+        Event::Nodes(litek8s_client::Change::Applied(std::sync::Arc::new(
+            serde_json::from_value(node).unwrap(),
+        )))
+    };
+    for (home, expected, why) in [
+        (Some(agent("home", 3, "home", Value::Null)), "192.168.1.5", "by the tunnel"),
+        (Some(agent("home", 3, "here", json!("no VXLAN"))), "192.168.1.5", "in the same site"),
+        (Some(agent("home", 3, "home", json!("no VXLAN"))), "Reject", "without a tunnel"),
+        (Some(json!({"metadata": {"name": "home"}})), "Reject", "its agent has not reported yet"),
+        (None, "Reject", "its Node is deleted"),
+    ] {
+        for (address, expected) in [("192.168.1.5", expected), ("198.51.100.5", "198.51.100.5")] {
+            let nodes =
+                home.clone().into_iter().chain([agent("here", 1, "here", Value::Null)]).map(registered);
+            let objects = [service("nas", 1, &json!({})), slice("nas", "nas", &[&format!("{address} home")])];
+            assert_eq!(
+                at(&compiled(nodes.chain(objects.iter().map(applied))), "10.43.0.1:80"),
+                expected,
+                "{why}"
+            );
+        }
+    }
+}
