@@ -13,7 +13,6 @@ spec:
   networkCIDR: 192.168.1.0/24
   gatewayIP: 192.168.1.1
   pool: [192.168.1.50-192.168.1.59]
-  poolOnly: true
 ---
 apiVersion: v1
 kind: Service

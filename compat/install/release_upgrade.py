@@ -44,9 +44,7 @@ class ReleaseUpgrade:
         self.kubectl(f"create deployment web --image={IMAGE} --replicas=2")
         self.scenario.await_rollout()
         write(self.server, "volume.yaml", VOLUME)
-        # The VipNetwork of the oldest release has no such field.
-        self.server.run("grep -v poolOnly dist/vip.yaml >release-vip.yaml")
-        self.kubectl("apply -f release-vip.yaml -f volume.yaml")
+        self.kubectl("apply -f dist/vip.yaml -f volume.yaml")
         self.kubectl("wait --for=condition=Ready pod/notes --timeout=5m")
         self.scenario.await_page("curl http://192.168.1.50/?before")
 

@@ -30,7 +30,7 @@ spec:
     lifecycle: {{preStop: {{exec: {{command: [touch, /notes/hook]}}}}}}
     volumeMounts: [{{name: notes, mountPath: /notes}}]
 """
-POOL_ONLY = "  poolOnly: true\n"
+POOL = "  pool: "
 # Here the server is on the home's LAN too. The client is a macvlan on its interface, which cannot reach a VIP there.
 HOME_NODES = "  nodeSelector: {matchLabels: {kubernetes.io/hostname: home-a}}\n"
 NOTES = "/var/lib/litek8s/agent/storage/pvc-*"
@@ -178,8 +178,8 @@ class Scenario:
         self.show(self.server, self.manual.next("3. A first pod").replace("nginx:stable", IMAGE))
         self.await_page(self.manual.next("3. A first pod", MACHINE=self.agent.address))
         manifests = self.manual.next("4. An address that moves", "yaml")
-        expect(manifests.count(POOL_ONLY) == 1, "one VipNetwork with poolOnly")
-        write(self.server, "dist/vip.yaml", manifests.replace(POOL_ONLY, POOL_ONLY + HOME_NODES))
+        expect(manifests.count(POOL) == 1, "one VipNetwork with a pool")
+        write(self.server, "dist/vip.yaml", manifests.replace(POOL, HOME_NODES + POOL))
         self.show(self.server, self.manual.next("4. An address that moves"))
         self.await_page(self.manual.next("4. An address that moves"))
         write(self.server, "volume.yaml", VOLUME)

@@ -144,7 +144,9 @@ class Release:
         config = {"clusterCIDRs": [PODS, SERVICES], "defaultLoadBalancer": self.is_default_load_balancer}
         self.cluster.apply("netwrangler.dev/v1/VipConfig", "default", config)
         network = {"interface": "eth1", "networkCIDR": "203.0.113.0/24", "gatewayIP": "203.0.113.254"}
-        network_lists = {"pool": ["203.0.113.100-203.0.113.149"], "sourceCIDRs": ["0.0.0.0/0"]}
+        network_lists: Json = {"pool": ["203.0.113.100-203.0.113.149"], "sourceCIDRs": ["0.0.0.0/0"]}
+        # The checks ask for addresses outside the pool, which no other Service can have got by then.
+        network_lists["poolOnly"] = False
         self.cluster.apply("netwrangler.dev/v1/VipNetwork", "public", {**network, **network_lists})
 
     def vips(self) -> dict[str, Json]:

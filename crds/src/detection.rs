@@ -32,6 +32,16 @@ pub struct DetectedLink {
     /// The MAC address of that router. It tells this link from another that has the same addresses.
     #[serde(rename = "routerMAC", default, skip_serializing_if = "Option::is_none")]
     pub router_mac: Option<String>,
+    /// The MAC addresses of routers that have answered other nodes while that router answered too. They belong to other
+    /// links, and so are never taken for its replacement.
+    #[serde(rename = "otherRouters", default, skip_serializing_if = "Vec::is_empty")]
+    pub other_routers: Vec<String>,
+    /// The node that was attached last. Set only while no node is attached.
+    #[serde(rename = "lastNode", default, skip_serializing_if = "Option::is_none")]
+    pub last_node: Option<String>,
+    /// `spec.nodeSelector` when a node was last attached, as JSON. Only a different selector moves the network.
+    #[serde(rename = "nodeSelector", default, skip_serializing_if = "Option::is_none")]
+    pub node_selector: Option<String>,
     /// What each selected node has found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<DetectedNode>,

@@ -70,7 +70,7 @@ pub use mesh::{
     trusts_lan,
 };
 pub use mesh_peer::{MeshPeer, MeshPeerSpec, MeshPeerStatus};
-pub use observed_network::{LinkStatus, ObservedNetwork, PoolProbe};
+pub use observed_network::{Allocation, LinkStatus, ObservedNetwork, PoolProbe};
 pub use probe::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};
 pub use selector::{Operator, Requirement, Selector};
 pub use service_ports::ServicePorts;

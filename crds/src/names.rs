@@ -36,6 +36,9 @@ pub const REQUIRED: &str = "required";
 
 /// Annotation of a Service of type LoadBalancer: its VIPs, separated by commas. Without it, it gets them from a pool.
 pub const ANNOTATION_ADDRESSES: &str = "netwrangler.dev/addresses";
+/// Annotation of a restored Service: the VIPs that it had in the backup, separated by commas. A pool gives it these if
+/// they are free.
+pub const ANNOTATION_PREVIOUS_ADDRESSES: &str = "netwrangler.dev/previous-addresses";
 /// Annotation of a Service of type LoadBalancer: the VipNetwork whose pool its VIPs come from.
 pub const ANNOTATION_NETWORK: &str = "netwrangler.dev/network";
 /// Annotation of a Service of type LoadBalancer: Services with the same value may use one address on different ports.

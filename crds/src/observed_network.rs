@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::core::{ClusterResourceScope, ObjectMeta};
 use kube::{CustomResourceExt, Resource};
 use schemars::JsonSchema;
@@ -22,7 +23,7 @@ use crate::vip_network::VipNetworkStatus;
 pub struct ObservedNetwork {
     /// The VipNetwork as its owner wrote it, with the rest of its status.
     pub network: VipNetwork,
-    /// `status.detected` and `status.probe`.
+    /// `status.detected`, `status.probe` and `status.allocations`.
     pub link: LinkStatus,
 }
 
@@ -36,6 +37,24 @@ pub struct LinkStatus {
     /// Addresses of the pool that are being checked before Services get them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<PoolProbe>,
+    /// Which Service has or last had each address: first those in use, then the freed ones, the most recent first. Unset
+    /// without a pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allocations: Option<Vec<Allocation>>,
+}
+
+/// An address that a Service has, or gets back when it is created again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Allocation {
+    /// The address.
+    pub address: String,
+    /// The Service, as `NAMESPACE/NAME`.
+    pub service: String,
+    /// When the Service was deleted or gave the address up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::time")]
+    pub freed_at: Option<Time>,
 }
 
 /// A request to one node to check whether other devices use some addresses.

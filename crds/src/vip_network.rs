@@ -78,10 +78,10 @@ pub struct VipNetworkSpec {
     #[serde(rename = "sourceCIDRs", default)]
     #[schemars(schema_with = "schema::cidrs")]
     pub source_cidrs: Vec<String>,
-    /// The addresses to allocate to Services of type LoadBalancer that request none: networks (`203.0.113.64/26`),
+    /// The addresses that Services can request, or get if they request none: networks (`203.0.113.64/26`),
     /// ranges (`203.0.113.100-203.0.113.149`) and single addresses within `networkCIDR`, up to 64. An IPv6 pool can
-    /// list only host parts (`::50-::59`), which follow the prefix that the router advertises. If unset, no addresses are
-    /// allocated from this network.
+    /// list only host parts (`::50-::59`), which follow the prefix that the router advertises. If unset, Services can
+    /// request any address of the network, and none is allocated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schema::pool")]
     pub pool: Vec<String>,

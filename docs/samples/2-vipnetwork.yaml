@@ -14,9 +14,6 @@ spec:
   # whatever the node's default route is. 0.0.0.0/0 matches all clients.
   sourceCIDRs:
     - 0.0.0.0/0
-  # The addresses for LoadBalancer Services that do not request a specific one. No other device may use them.
+  # The addresses that Services can request, or get if they request none. No other device may use them.
   pool:
-    - 203.0.113.100-203.0.113.149
-  # A Service can request an address outside the pool, as 3-service.yaml does, and could take another machine's address
-  # that way. To refuse such requests, set:
-  # poolOnly: true
+    - 203.0.113.10-203.0.113.149

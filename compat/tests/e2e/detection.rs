@@ -68,6 +68,7 @@ async fn a_pool_is_all_that_a_network_needs() -> Result<()> {
     each_node_serves_the_vip(&cluster)?;
     vips_follow_the_advertised_prefix(&cluster)?;
     a_new_router_moves_nothing(&cluster)?;
+    without_nodes_the_network_waits_until_its_owner_moves_it(&cluster)?;
     cluster.passed()
 }
 
@@ -161,6 +162,34 @@ fn a_new_router_moves_nothing(cluster: &Cluster) -> Result<()> {
     await_answer(cluster, VIP, "node-3")?;
     ensure!(uids()? == before);
     Ok(())
+}
+
+/// The LAN is another one by the time that the nodes are back.
+fn without_nodes_the_network_waits_until_its_owner_moves_it(cluster: &Cluster) -> Result<()> {
+    const MAC: &str = "02:00:00:00:fe:02";
+    let select = |selector: serde_json::Value| {
+        let patch = json!({"spec": {"nodeSelector": selector}}).to_string();
+        cluster.kubectl.ok(&["patch", "vipnetwork/lan", "--type=merge", "-p", &patch])
+    };
+    select(json!({"matchLabels": {"site": "none"}}))?;
+    cluster.api().await_condition(
+        &["vipnetwork/lan"],
+        "Ready",
+        "False NoNodeAttached: waiting for a node",
+    )?;
+    cluster.api().await_condition(&["service/web"], "netwrangler.dev/VipsReady", "False NotPlaced")?;
+    cluster.run(&Member::Outside, &["ip", "link", "set", "eth1", "address", MAC])?;
+    select(serde_json::Value::Null)?;
+    let ready = r#"{.status.conditions[?(@.type=="Ready")].message}"#;
+    let message =
+        cluster.api().await_text(&["vipnetwork/lan"], ready, "to name the other router", |text| {
+            text.matches(MAC).count() == NODES.len()
+        })?;
+    let command = message.split('`').nth(1).unwrap_or_default().replace('\'', "");
+    cluster.kubectl.ok(&Vec::from_iter(command.split(' ').skip(1)))?;
+    let link = "{.status.detected.routerMAC} {.status.detected.nodes[*].attached}";
+    cluster.api().await_value(&["vipnetwork/lan"], link, &format!("{MAC} true true true"))?;
+    await_answer(cluster, VIP, "node-3")
 }
 
 /// The client is behind the router.

@@ -11,12 +11,12 @@ pub(crate) fn config() -> Value {
     })
 }
 
-/// The dev cluster's public network, which serves clients from everywhere.
+/// The dev cluster's public network, which serves clients from everywhere. Tests can ask for any of its addresses.
 pub(crate) fn network() -> Value {
     json!({
         "apiVersion": "netwrangler.dev/v1", "kind": "VipNetwork", "metadata": {"name": "public"},
         "spec": {"interface": "eth1", "gatewayIP": "203.0.113.254", "networkCIDR": "203.0.113.0/24",
-            "sourceCIDRs": ["0.0.0.0/0"], "pool": ["203.0.113.200-203.0.113.209"]},
+            "sourceCIDRs": ["0.0.0.0/0"], "pool": ["203.0.113.200-203.0.113.209"], "poolOnly": false},
     })
 }
 

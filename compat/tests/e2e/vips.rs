@@ -6,7 +6,7 @@ use litek8s_compat::{Background, Cluster, Counters, KernelWatch, Traffic, eventu
 use litek8s_lab::{Member, Role};
 use serde_json::json;
 
-use super::manifests::{config, endpoints, list, network, pooled, service};
+use super::manifests::{classed, config, endpoints, list, network, pooled, service};
 use super::shared_cluster::Scenario;
 
 const NODES: [(&str, &str); 3] = [("node-1", "192.0.2.1"), ("node-2", "192.0.2.2"), ("node-3", "192.0.2.3")];
@@ -37,6 +37,7 @@ pub(crate) const SCENARIOS: &[&dyn Scenario] = &[
     &vips_leave_a_node_whose_endpoints_go_away,
     &a_deleted_service_leaves_nothing_on_its_nodes,
     &a_vip_created_again_is_announced_and_answers,
+    &addresses_return_to_their_services_and_the_pool_is_the_limit,
 ];
 
 fn every_vip_answers_from_outside_and_replies_leave_by_its_interface(cluster: &Cluster) -> Result<()> {
@@ -105,6 +106,29 @@ fn a_service_of_type_load_balancer_gets_its_annotated_addresses(cluster: &Cluste
     });
     ensure!(answer? == "node-1");
     Ok(())
+}
+
+fn addresses_return_to_their_services_and_the_pool_is_the_limit(cluster: &Cluster) -> Result<()> {
+    let mut limited = network();
+    limited["spec"]["poolOnly"] = serde_json::Value::Null;
+    cluster.kubectl.apply(&list(&[config(), limited, service("outside", &["203.0.113.10"])]))?;
+    let gets = |service: serde_json::Value, address: &str| {
+        cluster.kubectl.apply(&service.to_string())?;
+        let name = service["metadata"]["name"].as_str().unwrap_or_default();
+        cluster.api().await_value(&["service", name], "{.status.loadBalancer.ingress[*].ip}", address)
+    };
+    gets(classed("web"), "203.0.113.200")?;
+    gets(classed("admin"), "203.0.113.201")?;
+    cluster.kubectl.ok(&["delete", "service", "web", "admin"])?;
+    gets(classed("new"), "203.0.113.202")?;
+    gets(classed("admin"), "203.0.113.201")?;
+    gets(classed("web"), "203.0.113.200")?;
+    let mut restored = classed("restored");
+    restored["metadata"]["annotations"] = json!({"netwrangler.dev/previous-addresses": "203.0.113.207"});
+    gets(restored, "203.0.113.207")?;
+    let recorded = "203.0.113.200 203.0.113.201 203.0.113.202 203.0.113.207";
+    cluster.api().await_value(&["vipnetwork/public"], "{.status.allocations[*].address}", recorded)?;
+    cluster.api().await_condition(&["service/outside"], "netwrangler.dev/VipsReady", "OutsidePool")
 }
 
 fn vips_leave_a_node_whose_endpoints_go_away(cluster: &Cluster) -> Result<()> {

@@ -73,6 +73,7 @@ pub(crate) fn network(name: &str, cidr: &str, age: i64) -> Network {
         .into(),
         detection: Default::default(),
         membership: Default::default(),
+        allocations: Some(Vec::new()),
     }
 }
 
@@ -110,6 +111,7 @@ pub(crate) fn service(name: &str, ips: &[&str], endpoints: &[(&str, u8)]) -> Ser
         requested: ips.iter().map(|ip| (*ip).to_owned()).collect(),
         lacking: Vec::new(),
         withheld: Vec::new(),
+        history: Default::default(),
         mdns_name: None,
         pool: None,
         unnamed: None,

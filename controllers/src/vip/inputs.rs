@@ -10,6 +10,7 @@ mod agents;
 mod bgp;
 pub(super) mod detection;
 mod guards;
+mod history;
 mod mdns;
 mod membership;
 mod network;

@@ -3,6 +3,7 @@
 //! Start with `decide`, which calls the steps in the order of the groups below.
 
 // What one decision leaves for the next.
+mod allocations;
 mod avoid;
 mod damping;
 pub(crate) mod memory;

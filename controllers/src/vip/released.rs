@@ -253,7 +253,8 @@ impl NetworkFact {
         spec.base = base;
         let (detection, membership) =
             known.map(|known| (known.detection.clone(), known.membership.clone())).unwrap_or_default();
-        Network { name, uid, created, generation, spec, detection, membership }
+        let allocations = known.and_then(|known| known.allocations.clone());
+        Network { name, uid, created, generation, spec, detection, membership, allocations }
     }
 }
 
@@ -308,7 +309,7 @@ renamed!(NodeFact, Node;
 grown!(ServiceFact, Service;
     same: key, uid, created, requested, unnamed, lacking, families, egress, guarded, terminating, endpoints;
     added: ports, other_ports, sharing, ignored_annotation, has_yielded, lacks_slice, is_proxied, withheld, mdns_name,
-        pool);
+        pool, history);
 grown!(AddressFact, Address;
     same: namespace, name, uid, deleting, finalizers, released, managed, spec, endpoints, ready, conflict, refused,
         wanted, owners;

@@ -62,10 +62,10 @@ pub struct VipNetworkSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::name")]
     pub pool_name: Option<String>,
-    /// If true, Services can request only addresses from `pool`. A Service that has an address outside the pool loses
-    /// that address.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub pool_only: bool,
+    /// Rarely needed. If unset, Services can request only addresses from `pool`, but keep those that they have. If
+    /// false, they can request any address of the network. If true, they also lose their addresses outside the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool_only: Option<bool>,
     /// Whether Services of different namespaces may share an address of this network.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub share_across_namespaces: bool,
@@ -96,7 +96,7 @@ impl From<vip_network::VipNetworkSpec> for VipNetworkSpec {
         Self {
             base,
             pool_name: None,
-            pool_only: false,
+            pool_only: None,
             share_across_namespaces: false,
             bgp: None,
             failover_timeout_seconds: None,

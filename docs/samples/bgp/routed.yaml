@@ -17,7 +17,6 @@ metadata:
 spec:
   networkCIDR: 198.19.0.0/24      # a routed subnet that is not on any LAN
   pool: [198.19.0.10-198.19.0.99]
-  poolOnly: true
   interface: eth0                 # the interface that replies are sent from
   gatewayIP: 192.0.2.254          # the router on that interface
   sourceCIDRs: [0.0.0.0/0]

@@ -9,7 +9,6 @@ kind: VipNetwork
 metadata: {name: home}
 spec:
   pool: [192.168.1.50]   # an unused address outside the router's DHCP range
-  poolOnly: true
   nodeSelector: {matchLabels: {topology.kubernetes.io/zone: home}}
 ---
 apiVersion: v1

@@ -49,9 +49,7 @@ fn networks(name: &str, ranges: impl Iterator<Item = String>) -> Vec<Value> {
     let second = if four.is_empty() { name.to_owned() } else { format!("{name}-ipv6") };
     let pools = [(name, four), (&second, six)].into_iter().filter(|(_, pool)| !pool.is_empty());
     pools
-        .map(|(own_name, pool)| {
-            own("VipNetwork", own_name, &json!({"pool": pool, "poolName": name, "poolOnly": true}))
-        })
+        .map(|(own_name, pool)| own("VipNetwork", own_name, &json!({"pool": pool, "poolName": name})))
         .collect()
 }
 

@@ -9,7 +9,7 @@ use super::{TIMEOUT, await_addresses};
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/shop");
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/samples");
 const CLIENT: &str = "198.51.100.1";
-const VIP: &str = "203.0.113.100";
+const VIP: &str = "203.0.113.10";
 /// curl without the machine's proxy, failing on an HTTP error.
 const CURL: [&str; 6] = ["curl", "-sSf", "--noproxy", "*", "--max-time", "10"];
 /// Both nodes, and the VIP.

@@ -48,6 +48,9 @@ pub(super) fn cure(reason: &str) -> &'static str {
             "choose a pool on the nodes' LAN, or set the VipNetwork's interface, networkCIDR and gatewayIP"
         }
         "NoNetwork" => "correct the address, or create a VipNetwork whose networkCIDR contains it",
+        "NoNodeAttached" => {
+            "connect a node to that LAN, or move the network (docs/reference/vip-networks.md#moving-to-another-lan)"
+        }
         "NoNodeForNetwork" => {
             "run an endpoint on a node of that VipNetwork, or use externalTrafficPolicy: Cluster; if the network has \
              no node, correct its nodeSelector or interface"

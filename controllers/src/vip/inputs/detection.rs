@@ -2,13 +2,13 @@
 //! link. Pure.
 //!
 //! Many homes use the same addresses, so the MAC address of the router identifies a link. The first choice is made only
-//! if there is one candidate. It is then kept in the status, and holds while the router is off, and when a second home
-//! with the same addresses joins the cluster.
+//! if there is one candidate. It is then kept in the status, and `identity` decides when it changes.
 
+mod identity;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -44,6 +44,9 @@ pub(crate) struct Detection {
     pub(crate) status: Option<DetectedLink>,
     /// Why no link is in use, as reason and message.
     pub(crate) problem: Option<(&'static str, String)>,
+    /// What to tell the owner while a link is in use, but no node is on it. The VipNetwork stays in force, so that its
+    /// VIPs leave their nodes and its Services keep their addresses.
+    pub(crate) absence: Option<String>,
     /// Whether its pool lists only host parts, so that its addresses change with the network.
     pub(crate) follows_prefix: bool,
     /// When the result may change although no object does.
@@ -60,6 +63,8 @@ struct Candidate<'a> {
     obstacle: Option<&'a String>,
     /// Its entry in the status, if it was attached.
     before: Option<&'a DetectedNode>,
+    /// The same, attached or not.
+    earlier: Option<&'a DetectedNode>,
 }
 
 type Problem = (&'static str, String);
@@ -74,11 +79,10 @@ impl Detection {
         let stored = objects.links.get(&name).and_then(|link| link.detected.as_ref());
         let stored = stored.filter(|link| link.in_use(&network.spec).is_some());
         let nodes = candidates(network, objects, outages, stored);
-        // A link that all of its nodes have left is forgotten.
-        let stored = stored.filter(|_| nodes.iter().any(Candidate::may_still_be_attached));
+        let stored = stored.filter(|link| !identity::is_moved(link, &network.spec, &nodes));
         let deadline = later(waiting_since(network, now), REPORT_TIMEOUT);
         let router = match stored {
-            Some(link) => Ok(current_router(link, &nodes)),
+            Some(link) => Ok(identity::current_router(link, &nodes)),
             None => first_router(&nodes, now < deadline),
         };
         let mut link = DetectedLink::default();
@@ -89,12 +93,13 @@ impl Detection {
                     .iter()
                     .any(|one| one.spec.network == name && one.spec.node == node.lease.node)
             };
-            link.nodes.push(node.entry(
-                router.as_ref().ok().map(Option::as_deref),
-                stored.is_none(),
-                holds,
-                now,
-            ));
+            link.nodes.push(node.entry(router.as_ref().ok().map(Option::as_deref), stored, holds, now));
+        }
+        let is_unreported = |node: &Candidate<'_>| node.before.is_some() && node.report.is_none();
+        if now < deadline && link.nodes.iter().all(|node| !node.attached) && nodes.iter().any(is_unreported) {
+            // After an edit of the VipNetwork, the attached nodes need a moment to report again.
+            this.problem = Some((DETECTING, "waiting for the attached nodes to report again".to_owned()));
+            return Self { status: stored.cloned(), wake: Some(deadline), ..this };
         }
         let chosen = router.and_then(|router| {
             let before = stored.and_then(|link| link.in_use(&network.spec));
@@ -104,6 +109,8 @@ impl Detection {
             Ok((router, (cidr, gateway))) => {
                 (link.network_cidr, link.gateway_ip) = (Some(cidr.to_string()), Some(gateway.to_string()));
                 link.router_mac = router;
+                identity::record(&mut link, stored, &network.spec, &nodes);
+                this.absence = identity::absence(&name, &link);
             }
             Err(problem) => {
                 link.nodes.iter_mut().for_each(|node| node.attached = false);
@@ -153,6 +160,7 @@ fn candidates<'a>(
             report: lease.attachments.as_ref().and_then(|reports| reports.get(&name)).filter(is_current),
             obstacle: lease.unserved.get(&name),
             before,
+            earlier: stored.and_then(|link| link.nodes.iter().find(|entry| entry.node_name == lease.node)),
         })
     });
     let mut candidates = Vec::from_iter(candidates);
@@ -211,25 +219,6 @@ fn first_router(nodes: &[Candidate<'_>], may_wait: bool) -> Result<Option<String
     }
 }
 
-/// The router of a link that is in use. A new one replaces it when the attached nodes hear only that one.
-fn current_router(link: &DetectedLink, nodes: &[Candidate<'_>]) -> Option<String> {
-    let answered = || {
-        let live = nodes.iter().filter(|node| node.is_live);
-        live.filter(|node| node.link().is_some_and(|report| matches!(report.router, RouterState::Answers(_))))
-    };
-    let is_on_same_interface = |node: &&Candidate<'_>| {
-        node.before
-            .zip(node.report)
-            .is_some_and(|(before, report)| before.interface.as_ref() == Some(&report.interface))
-    };
-    let heard: BTreeSet<String> =
-        answered().filter(is_on_same_interface).filter_map(Candidate::router).collect();
-    if heard.len() == 1 && answered().all(|node| node.router() != link.router_mac) {
-        return heard.into_iter().next();
-    }
-    link.router_mac.clone()
-}
-
 /// The network and router that most live attached nodes have. In a tie, those in use stay.
 fn addresses(
     nodes: &[Candidate<'_>],
@@ -265,6 +254,12 @@ impl Candidate<'_> {
         Some(self.link()?.router.mac()?.map(|byte| format!("{byte:02x}")).join(":"))
     }
 
+    /// The router that answers it now.
+    fn answering_router(&self) -> Option<String> {
+        let answers = self.link().is_some_and(|report| matches!(report.router, RouterState::Answers(_)));
+        self.router().filter(|_| self.is_live && answers)
+    }
+
     fn may_still_be_attached(&self) -> bool {
         self.before.is_some() && (self.link().is_some() || (self.report.is_none() && !self.is_live))
     }
@@ -281,11 +276,11 @@ impl Candidate<'_> {
         }
     }
 
-    /// Its entry in the status. `router` is that of the chosen link, if one is chosen; `is_new` if that just happened.
+    /// Its entry in the status. `router` is that of the chosen link, if one is chosen, and `stored` its last status.
     fn entry(
         &self,
         router: Option<Option<&str>>,
-        is_new: bool,
+        stored: Option<&DetectedLink>,
         holds_vips: impl Fn() -> bool,
         now: Timestamp,
     ) -> DetectedNode {
@@ -301,18 +296,23 @@ impl Candidate<'_> {
         entry.router_mac = self.router();
         let Some(router) = router else { return entry };
         entry.attached = match entry.router_mac.as_deref() {
-            None => self.before.is_some() || (is_new && router.is_none()),
+            None => {
+                let is_first = stored.is_none_or(|link| link.last_node.as_ref() == Some(&self.lease.node));
+                self.before.is_some() || (is_first && router.is_none())
+            }
             own if own == router => true,
-            Some(_) => self.before.is_some_and(|before| {
+            Some(own) if stored.is_some_and(|link| link.other_routers.iter().any(|mac| mac == own)) => false,
+            Some(_) => {
                 // The API stores whole seconds.
                 let start = Timestamp::from_second(now.as_second()).unwrap_or(now);
-                let since = before.other_router_since.as_ref().map_or(start, |since| since.0.min(now));
-                entry.other_router_since = Some(Time(since));
-                now < later(since, REPLACEMENT_PERIOD) && holds_vips()
-            }),
+                let since = self.earlier.and_then(|earlier| earlier.other_router_since.as_ref());
+                let since = since.map(|since| since.0.min(now)).or(self.before.map(|_| start));
+                entry.other_router_since =
+                    since.filter(|since| now < later(*since, REPLACEMENT_PERIOD)).map(Time);
+                self.before.is_some() && entry.other_router_since.is_some() && holds_vips()
+            }
         };
         if !entry.attached {
-            entry.other_router_since = None;
             let why = match entry.router_mac {
                 Some(_) => "another router answers it, so it is on another link with the same addresses",
                 None => "the router has not answered it yet",

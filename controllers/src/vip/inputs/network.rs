@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use kube::ResourceExt;
+use litek8s_crds::Allocation;
 use litek8s_crds::detection::DetectedLink;
 use litek8s_crds::v1::{VipNetwork, VipNetworkSpec};
 
@@ -25,13 +26,17 @@ pub struct Network {
     pub spec: VipNetworkSpec,
     pub(crate) detection: Detection,
     pub(crate) membership: Membership,
+    /// Its `status.allocations`. `None` if it has been in use without a limit: without a pool, or under release 0.4.0.
+    pub(crate) allocations: Option<Vec<Allocation>>,
 }
 
 impl Network {
     pub(super) fn read(network: &VipNetwork, objects: &Objects, outages: &Outages, now: Timestamp) -> Self {
         let (name, detection) = (network.name_any(), Detection::of(network, objects, outages, now));
         let spec = network.spec.completed(detection.status.as_ref());
+        let allocations = objects.links.get(&name).and_then(|link| link.allocations.clone());
         Self {
+            allocations: allocations.or_else(|| network.status.is_none().then(Vec::new)),
             uid: network.uid().unwrap_or_default(),
             created: created(network),
             generation: network.metadata.generation.unwrap_or_default(),

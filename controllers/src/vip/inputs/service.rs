@@ -11,6 +11,7 @@ use litek8s_crds::detection::{in_prefix, is_host_part};
 use litek8s_crds::{ServicePorts, VipService, names};
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 
+use super::history::History;
 use super::network::Network;
 use super::objects::{Objects, SERVICE_NAME, created, is_deleting, is_guarded, is_labelled};
 use super::{mdns, request};
@@ -32,6 +33,7 @@ pub struct Service {
     pub(crate) lacking: Vec<(&'static str, Refusal)>,
     /// The addresses from a pool that it does not have yet, because another device may use them.
     pub(crate) withheld: Vec<IpAddr>,
+    pub(crate) history: History,
     /// Its name in multicast DNS, or why the one that it asks for is ignored.
     pub(crate) mdns_name: Option<mdns::Name>,
     /// The pool that it asks for, even if it lists addresses.
@@ -161,6 +163,7 @@ impl Service {
             requested,
             lacking: Vec::new(),
             withheld: Vec::new(),
+            history: History::of(service),
             mdns_name: service.annotations().get(names::ANNOTATION_MDNS_NAME).map(|text| mdns::read(text)),
             pool: request.and_then(|request| request.pool.clone()),
             families: spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_default(),

@@ -7,17 +7,20 @@ use jiff::SignedDuration;
 use litek8s_crds::{VipService, WantedMove};
 
 use super::allocate::Allocator;
+use super::allocations::InUse;
 use super::assignment::{ServicePlacement, Totals, Why};
 use super::changes::{self, Changes};
 use super::decision::{Action, Decision, Plan, StatusChanges};
 use super::egress::{self, Exit};
-use super::grants::Grants;
+use super::grants::{Grants, Listed};
 use super::groups::{self, Group};
 use super::marks::{Ledger, Slot, Slots};
 use super::memory::Memory;
+use super::networks::Networks;
 use super::note::{Note, NoteKind, Subject};
 use super::pool::{self, Taken};
 use super::{config, endpoints, guard, names, networks, outside, release, report, successors};
+use crate::cidr;
 use crate::runtime::later;
 use crate::runtime::outage::Outage;
 use crate::vip::inputs::detection::DETECTING;
@@ -41,9 +44,11 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
     let grants = Grants::new(inputs, &services, &networks, judged.active.is_some(), memory);
     let memory = &*memory.inherit(&grants.inherited);
     let groups = Group::all(&grants);
-    let mut placements: Vec<ServicePlacement<'_>> = services
+    let listed = Vec::from_iter(services.into_iter().map(|service| (service, grants.of(service))));
+    let allocations = memory.allocations.next(inputs, &in_use(&listed, &networks));
+    let mut placements: Vec<ServicePlacement<'_>> = listed
         .into_iter()
-        .map(|service| ServicePlacement::new(service, endpoints::count(service), grants.of(service)))
+        .map(|(service, listed)| ServicePlacement::new(service, endpoints::count(service), listed))
         .collect();
     groups::add_placements(&mut placements, &groups);
 
@@ -76,7 +81,7 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
         inputs.networks.iter().map(|input| report::network(input, &networks, inputs, &taken)).collect();
     let Allocator { mut next, wake, .. } = allocator;
     let (probes, wake) = (trials.probes(inputs), wake.into_iter().chain(trials.deadline()).min());
-    (next.given, next.trials) = (given, trials);
+    (next.given, next.trials, next.allocations) = (given, trials, allocations);
     let releases = release::decide(inputs, memory, &mut next);
     let changes = changes::compare(inputs, &placements, &releases.gone, memory, &mut next);
     let Changes { actions: changed, stay } = changes;
@@ -100,6 +105,23 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
     let vips = placements.iter().flat_map(|placement| &placement.vips);
     let by_uid = vips.filter_map(|vip| Some((vip.grant?.object?.uid.clone(), vip.rule?)));
     Plan { decision, rules: by_uid.collect(), statuses, sharers: groups::sharers(&placements), probes }
+}
+
+/// The addresses that Services have, with or without a node, by name of each VipNetwork in force.
+fn in_use<'a>(
+    listed: &[(&'a Service, Vec<Listed<'_>>)],
+    networks: &Networks<'a>,
+) -> BTreeMap<&'a str, InUse<'a>> {
+    let mut all = BTreeMap::from_iter(networks.enabled.keys().map(|name| (*name, InUse::new())));
+    for &(service, ref listed) in listed {
+        let granted = listed.iter().filter(|one| matches!(one.grant, Ok(_) | Err(Refusal::NoConfig)));
+        for ip in granted.filter_map(|one| cidr::address(&one.text)) {
+            if let Some(used) = networks.of(ip).and_then(|network| all.get_mut(network.input.name.as_str())) {
+                used.insert((ip, &service.key));
+            }
+        }
+    }
+    all
 }
 
 /// The outages that have to replace a node's report that a VIP is in place, by UID of the VipAddress.
@@ -259,6 +281,16 @@ fn notes(inputs: &Inputs, placements: &[ServicePlacement<'_>], memory: &Memory, 
                 found.push((vip.text.clone(), message.clone(), note));
             }
         }
+    }
+    for service in &inputs.services {
+        found.extend(pool::not_restored(service).map(|(previous, given)| {
+            let message = format!(
+                "the Service gets {given}, because its previous address {previous} is in use or in none of its \
+                 pools; update the port forwardings and DNS records that lead to it"
+            );
+            let subject = Subject::Service(service.key.clone(), service.uid.clone());
+            (previous.to_string(), message.clone(), Note { subject, kind: NoteKind::VipConflict, message })
+        }));
     }
     for network in decision.networks.iter().filter(|network| network.ready.reason != DETECTING) {
         let (kind, verdict, word) = match (network.ready.good, network.degraded.good) {

@@ -11,7 +11,7 @@ use super::memory::Memory;
 use super::networks::{ActiveNetwork, Networks};
 use super::sharing::{self, Admission, Conflict};
 use crate::cidr;
-use crate::vip::inputs::{Address, Inputs, Service};
+use crate::vip::inputs::{Address, Inputs, Network, Service};
 use crate::vip::refusal::Refusal;
 
 /// An address that a Service may have.
@@ -29,7 +29,7 @@ pub(crate) struct Grant<'a> {
 pub(crate) struct Listed<'a> {
     pub(crate) text: String,
     pub(crate) grant: Result<Grant<'a>, Refusal>,
-    /// Why it is not shared, if the API has it or `poolOnly` withholds it, or another Service does and either has a sharing key.
+    /// Why it is not shared, if the API has it or it is outside the pool, or if another Service has it and more can be said.
     pub(crate) conflict: Option<Conflict>,
 }
 
@@ -156,7 +156,9 @@ impl<'a> Grants<'a> {
                     (Err(Refusal::NodeAddress("of a server".to_owned())), Some(Conflict::ApiVip))
                 } else if self.servers.contains(&ip) && !self.node_addresses.contains_key(&ip) {
                     (Err(Refusal::NodeAddress("of a server".to_owned())), Some(Conflict::Server))
-                } else if let Some(network) = self.networks.of(ip).filter(|network| network.withholds(ip)) {
+                } else if let Some(network) =
+                    self.networks.of(ip).filter(|network| network.withholds(service, ip))
+                {
                     (Err(Refusal::NoNetwork), Some(Conflict::OutsidePool(network.input.name.clone())))
                 } else {
                     (self.grant(service, ip), self.conflict(service, ip))
@@ -169,13 +171,14 @@ impl<'a> Grants<'a> {
 
     fn conflict(&self, service: &'a Service, ip: IpAddr) -> Option<Conflict> {
         let (other, conflict) = self.admissions.get(&ip)?.refused.get(&service.key)?;
-        service.sharing_key().or(other.sharing_key()).map(|_| conflict.clone())
+        let of_sharing = service.sharing_key().or(other.sharing_key()).map(|_| conflict.clone());
+        of_sharing.or_else(|| other.unnamed.as_ref().map(|_| Conflict::FromPool))
     }
 
     fn grant(&self, service: &'a Service, ip: IpAddr) -> Result<Grant<'a>, Refusal> {
         let admission = self.admissions.get(&ip);
         if let Some(network) = self.networks.of(ip)
-            && !admits(self.inputs, network, service)
+            && !admits(self.inputs, network.input, service)
         {
             return Err(Refusal::NamespaceNotAllowed(network.input.name.clone()));
         }
@@ -234,15 +237,15 @@ pub(crate) fn eligible<'a>(
     let listed = service.requested.iter().filter_map(|text| cidr::address(text));
     listed.filter(|&ip| {
         service.serves(ip)
-            && networks
-                .of(ip)
-                .is_none_or(|network| admits(inputs, network, service) && !network.withholds(ip))
+            && networks.of(ip).is_none_or(|network| {
+                admits(inputs, network.input, service) && !network.withholds(service, ip)
+            })
     })
 }
 
 /// Whether a Service may have VIPs of a network, by the labels of its namespace.
-pub(crate) fn admits(inputs: &Inputs, network: &ActiveNetwork<'_>, service: &Service) -> bool {
-    network.input.spec.namespace_selector.as_ref().is_none_or(|selector| {
+pub(crate) fn admits(inputs: &Inputs, network: &Network, service: &Service) -> bool {
+    network.spec.namespace_selector.as_ref().is_none_or(|selector| {
         inputs.namespaces.get(&service.key.namespace).is_some_and(|labels| selector.matches(labels))
     })
 }

@@ -9,6 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_crds::{VipService, WantedMove};
 
+use super::allocations::Allocations;
 use super::avoid::Avoided;
 use super::damping::Damping;
 use super::marks::Slot;
@@ -69,6 +70,8 @@ pub struct Memory {
     pub(crate) given: BTreeMap<String, Vec<IpAddr>>,
     /// Which of those have not worked yet, and which addresses other devices use.
     pub(crate) trials: Trials,
+    /// Which Service has or last had each address. The VipNetworks' statuses have a copy.
+    pub(crate) allocations: Allocations,
     /// The last Event message about an object, or about an address it lists; it is not repeated.
     pub(crate) reported: BTreeMap<(Subject, String), String>,
 }

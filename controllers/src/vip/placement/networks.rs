@@ -9,7 +9,7 @@ use litek8s_crds::v1::BgpAdvertisement;
 
 use super::memory::Memory;
 use crate::cidr;
-use crate::vip::inputs::{Inputs, Network, Node};
+use crate::vip::inputs::{AddressKey, Inputs, Network, Node, Service};
 
 /// A VipNetwork in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,10 @@ pub(crate) struct ActiveNetwork<'a> {
     pub(crate) sources: Vec<IpNet>,
     /// The address ranges of the pool.
     pub(crate) pool: Vec<Range>,
-
+    /// The addresses that Services have or had. The higher the number, the longer ago an address was freed.
+    pub(crate) remembered: BTreeMap<IpAddr, usize>,
+    /// The addresses outside the pool that Services have or had, and may therefore ask for.
+    exempt: BTreeSet<AddressKey>,
     /// Corrections that were made to the specification, for people.
     pub(crate) warnings: Vec<String>,
 }
@@ -73,9 +76,37 @@ impl<'a> Networks<'a> {
 }
 
 impl ActiveNetwork<'_> {
-    /// Whether `poolOnly` keeps one of its addresses from all Services.
-    pub(crate) fn withholds(&self, ip: IpAddr) -> bool {
-        self.input.spec.pool_only && !self.has_in_pool(ip)
+    /// Whether a Service cannot have one of its addresses, because that is outside the pool. A Service that names no
+    /// address has only those that it already had.
+    pub(crate) fn withholds(&self, service: &Service, ip: IpAddr) -> bool {
+        let is_new = || service.unnamed.is_none() && !self.exempt.contains(&(service.key.clone(), ip));
+        !self.has_in_pool(ip)
+            && self.input.spec.pool_only.unwrap_or_else(|| !self.pool.is_empty() && is_new())
+    }
+
+    /// Adds what is known about the past of its addresses.
+    fn remembering(mut self, inputs: &Inputs, memory: &Memory) -> Self {
+        if self.pool.is_empty() {
+            return self;
+        }
+        let entries = memory.allocations.of(self.input);
+        let is_limit_new = entries.is_none();
+        let entries = entries.unwrap_or_default();
+        self.remembered = entries.iter().enumerate().rev().map(|(age, entry)| (entry.ip, age)).collect();
+        let mut had = Vec::from_iter(entries.iter().map(|entry| (&entry.service, entry.ip)));
+        let placed = inputs.addresses.iter().filter(|address| address.managed);
+        had.extend(placed.filter_map(|address| Some((&address.spec.service, address.ip()?))));
+        for service in &inputs.services {
+            // A Service without endpoints has its address only in its request.
+            let requested = service.requested.iter().filter(|_| is_limit_new && service.history.is_known);
+            let requested = requested.filter_map(|text| cidr::address(text));
+            had.extend(
+                requested.chain(service.history.published.iter().copied()).map(|ip| (&service.key, ip)),
+            );
+        }
+        had.retain(|(_, ip)| self.cidr.contains(ip) && !self.has_in_pool(*ip));
+        self.exempt = had.into_iter().map(|(service, ip)| (service.clone(), ip)).collect();
+        self
     }
 
     pub(crate) fn has_in_pool(&self, ip: IpAddr) -> bool {
@@ -154,7 +185,7 @@ pub(crate) fn judge<'a>(inputs: &'a Inputs, memory: &Memory) -> Networks<'a> {
             networks.disabled.push((network.cidr, network.input));
             networks.refused.insert(&network.input.name, problem);
         } else {
-            networks.enabled.insert(&network.input.name, network);
+            networks.enabled.insert(&network.input.name, network.remembering(inputs, memory));
         }
     }
     networks.disabled.sort_by_key(|&(cidr, network)| (cidr, &network.name));
@@ -198,7 +229,8 @@ fn read(input: &Network) -> Result<ActiveNetwork<'_>, NetworkProblem> {
             refuse("InvalidPool", format!("pool: {text} is not a network, range or address within {cidr}"))
         })?);
     }
-    Ok(ActiveNetwork { input, cidr, gateway, bgp, sources, pool: merged(pool), warnings })
+    let (remembered, exempt) = Default::default();
+    Ok(ActiveNetwork { input, cidr, gateway, bgp, sources, pool: merged(pool), remembered, exempt, warnings })
 }
 
 /// A range of addresses, from the first to the last.

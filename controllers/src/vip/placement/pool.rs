@@ -1,12 +1,15 @@
-//! Assigns addresses to Services of type LoadBalancer that list none: for each address family, the lowest free address
-//! of a VipNetwork's pool. A Service keeps its addresses, even across restarts of the controller, which reads them from
-//! the Service's status. One with a sharing key gets the address of others with that key, if it can share it.
+//! Assigns addresses to Services of type LoadBalancer that list none: one of a VipNetwork's pool for each address family.
+//! A Service keeps its addresses, even across restarts of the controller, which reads them from the Service's status. One
+//! that is created again gets its `previous` ones, which other Services get last. One with a sharing key gets the
+//! address of others with that key, if it can share it.
 //! A new address that turns out to be another device's is replaced; `trials` decides which addresses are still new. When
 //! an IPv6 prefix changes, a Service keeps the host part of its address.
 
+mod previous;
 mod users;
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -20,10 +23,11 @@ use super::trials::Trials;
 use crate::cidr;
 use crate::vip::inputs::{Inputs, Network, Service, Unnamed};
 use crate::vip::refusal::Refusal;
+pub(super) use previous::not_restored;
 use users::Users;
 
 /// Returns the inputs with addresses filled in for every Service that lists none. Services first keep the addresses that
-/// they have; then the others get new ones, the oldest Service first.
+/// they have, then get back those that they had; then the others get new ones, the oldest Service first.
 pub(crate) fn give<'a>(inputs: &'a Inputs, memory: &Memory, trials: &Trials) -> Cow<'a, Inputs> {
     let mut order: Vec<(&Service, &Unnamed, usize)> = Vec::new();
     for (at, service) in inputs.services.iter().enumerate() {
@@ -48,7 +52,7 @@ pub(crate) fn give<'a>(inputs: &'a Inputs, memory: &Memory, trials: &Trials) -> 
     let can_replace = |service: &Service, family| {
         let used = taken.0.iter().chain(memory.given.values().flatten()).chain(&doubtful);
         let used = Taken(used.copied().collect());
-        pools(inputs, &networks, service, family).is_ok_and(|pools| used.lowest_of(&pools).is_some())
+        pools(inputs, &networks, service, family).is_ok_and(|pools| used.best_of(&pools, |_| true).is_some())
     };
     let mut kept = BTreeSet::new();
     let mut users = Users::new(inputs, &networks);
@@ -67,7 +71,12 @@ pub(crate) fn give<'a>(inputs: &'a Inputs, memory: &Memory, trials: &Trials) -> 
             let stays = |ip: &IpAddr| {
                 let holders = holders.get(ip).map(Vec::as_slice).unwrap_or_default();
                 let is_own = !kept.contains(ip) && (holders.is_empty() || holders.contains(&&service.key));
+                // Nobody knows the address yet, so a Service that asks for it comes first.
+                let gives_way = trials.is_withheld(service, *ip)
+                    && taken.0.contains(ip)
+                    && !users.have_key_of(service, *ip);
                 cidr::family(*ip) == family
+                    && !gives_way
                     && (is_own || users.let_stay(service, *ip, &networks, holders))
                     && may_keep(inputs, &networks, service, *ip)
                     && !(trials.has_failed(service, *ip) && can_replace(service, family))
@@ -77,6 +86,23 @@ pub(crate) fn give<'a>(inputs: &'a Inputs, memory: &Memory, trials: &Trials) -> 
                 users.add(ip, service);
                 had.entry(at).or_default().push(ip);
             }
+        }
+    }
+    let lacking =
+        order.iter().filter(|(service, _, at)| had.get(at).map_or(0, Vec::len) < families(service).len());
+    let lacking = Vec::from_iter(lacking.map(|&(service, _, at)| (service, at)));
+    // A VipAddress that no Service has kept is about to be deleted.
+    let reserved = LazyCell::new(|| Taken::reserved(inputs, &networks));
+    for (service, at, ip) in previous::wishes(inputs, memory, &networks, &lacking) {
+        let own = had.entry(at).or_default();
+        let is_free = !reserved.0.contains(&ip) && !kept.contains(&ip);
+        if own.iter().all(|own| own.is_ipv4() != ip.is_ipv4())
+            && !doubtful.contains(&ip)
+            && (is_free || users.can_share(service, ip, networks.any_of(ip), &holders))
+        {
+            kept.insert(ip);
+            users.add(ip, service);
+            own.push(ip);
         }
     }
     taken.0.extend(kept);
@@ -136,7 +162,9 @@ fn families(service: &Service) -> Vec<&'static str> {
 /// when the network returns.
 fn may_keep(inputs: &Inputs, networks: &Networks<'_>, service: &Service, ip: IpAddr) -> bool {
     networks.any_of(ip).is_none_or(|network| is_asked(service, network))
-        && networks.of(ip).is_none_or(|network| admits(inputs, network, service) && !network.withholds(ip))
+        && networks
+            .of(ip)
+            .is_none_or(|network| admits(inputs, network.input, service) && !network.withholds(service, ip))
 }
 
 /// Whether a Service asks for any pool, or for that of this VipNetwork.
@@ -159,7 +187,7 @@ fn pools<'a>(
         is_asked(service, network.input)
             && cidr::family(network.gateway) == family
             && !network.pool.is_empty()
-            && admits(inputs, network, service)
+            && admits(inputs, network.input, service)
     });
     let pools: Vec<&ActiveNetwork<'_>> = pools.collect();
     if pools.is_empty() {
@@ -172,12 +200,19 @@ fn pools<'a>(
 pub(crate) struct Taken(BTreeSet<IpAddr>);
 
 impl Taken {
-    /// Collects the addresses that Services request and may have, those of VipAddresses, nodes, gateways and the
-    /// API, and the network and broadcast addresses.
+    /// Collects the [reserved](Self::reserved) addresses, and those of all VipAddresses.
     pub(crate) fn new(inputs: &Inputs, networks: &Networks<'_>) -> Self {
+        let mut taken = Self::reserved(inputs, networks);
+        taken.0.extend(inputs.addresses.iter().filter_map(|address| address.ip()));
+        taken
+    }
+
+    /// Collects the addresses that Services request and may have, those of other managers' VipAddresses, nodes, gateways
+    /// and the API, and the network and broadcast addresses.
+    fn reserved(inputs: &Inputs, networks: &Networks<'_>) -> Self {
         let listed = inputs.services.iter().flat_map(|service| eligible(inputs, networks, service));
         let mut all: BTreeSet<IpAddr> = listed.collect();
-        all.extend(inputs.addresses.iter().filter_map(|address| address.ip()));
+        all.extend(inputs.addresses.iter().filter(|one| !one.managed).filter_map(|one| one.ip()));
         all.extend(inputs.services.iter().flat_map(|service| &service.withheld));
         all.extend(&inputs.api_vips);
         all.extend(&inputs.servers);
@@ -202,11 +237,11 @@ impl Taken {
         (!network.pool.is_empty()).then(|| i64::try_from(free).unwrap_or(i64::MAX))
     }
 
-    /// Takes the lowest free address of these pools. The `doubtful` ones come last, because a node or another device
+    /// Takes a free address of these pools. The `doubtful` ones come last, because a node or another device
     /// may have them.
     fn next(&mut self, pools: &[&ActiveNetwork<'_>], doubtful: &BTreeSet<IpAddr>) -> Result<IpAddr, Refusal> {
-        let preferred = if doubtful.is_empty() { None } else { Self(&self.0 | doubtful).lowest_of(pools) };
-        let found = preferred.or_else(|| self.lowest_of(pools));
+        let found =
+            self.best_of(pools, |ip| !doubtful.contains(ip)).or_else(|| self.best_of(pools, |_| true));
         let Some(ip) = found else {
             let names = pools.iter().map(|network| network.input.name.clone()).collect();
             return Err(Refusal::PoolExhausted(names));
@@ -215,20 +250,20 @@ impl Taken {
         Ok(ip)
     }
 
-    fn lowest_of(&self, pools: &[&ActiveNetwork<'_>]) -> Option<IpAddr> {
-        pools.iter().flat_map(|network| &network.pool).find_map(|range| self.lowest(*range))
-    }
-
-    /// The lowest free address of a range.
-    fn lowest(&self, (first, last): Range) -> Option<IpAddr> {
-        let mut next = first;
-        for &taken in self.0.range(first..=last) {
-            if taken != next {
-                return Some(next);
-            }
-            next = following(next)?;
-        }
-        (next <= last).then_some(next)
+    /// Of the first pool that has a suitable free address: the lowest that no Service has had, or else the one that was
+    /// freed first. An unused address of a later pool is not preferred, because that may be a public network.
+    fn best_of(&self, pools: &[&ActiveNetwork<'_>], is_suitable: impl Fn(&IpAddr) -> bool) -> Option<IpAddr> {
+        let is_free = |ip: &IpAddr| !self.0.contains(ip) && is_suitable(ip);
+        pools.iter().find_map(|network| {
+            let mut all = network.pool.iter().flat_map(|&(first, last)| {
+                std::iter::successors(Some(first), |ip| following(*ip)).take_while(move |ip| *ip <= last)
+            });
+            all.find(|ip| is_free(ip) && !network.remembered.contains_key(ip)).or_else(|| {
+                let freed =
+                    network.remembered.iter().filter(|(ip, _)| is_free(ip) && network.has_in_pool(**ip));
+                freed.max_by_key(|(_, age)| **age).map(|(ip, _)| *ip)
+            })
+        })
     }
 }
 

@@ -144,7 +144,10 @@ pub(crate) fn network(
         .count();
     let accepted = Verdict::new(true, "Accepted", "the specification is valid");
     let (accepted, ready) = match networks.refused.get(input.name.as_str()) {
-        None => (accepted, Verdict::new(true, "InForce", "VIPs can be assigned from this network")),
+        None => match &input.detection.absence {
+            Some(message) => (accepted, Verdict::new(false, "NoNodeAttached", message)),
+            None => (accepted, Verdict::new(true, "InForce", "VIPs can be assigned from this network")),
+        },
         Some(NetworkProblem::NotAccepted { reason, message }) => {
             let verdict = Verdict::new(false, reason, message);
             (verdict.clone(), verdict)

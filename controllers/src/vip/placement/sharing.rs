@@ -31,15 +31,22 @@ pub(crate) enum Conflict {
     ApiVip,
     #[error("it is the address of a server: choose another address")]
     Server,
-    #[error("VipNetwork {0} has poolOnly set: choose an address from its pool")]
+    #[error(
+        "it is outside the pool of VipNetwork {0}: choose an address from the pool, or add this one to spec.pool"
+    )]
     OutsidePool(String),
+    #[error(
+        "that Service got it from the pool: to free it, give that Service another address in the annotation {}",
+        names::ANNOTATION_ADDRESSES
+    )]
+    FromPool,
 }
 
 impl Conflict {
     /// The CamelCase reason, for programs.
     pub(super) fn reason(&self) -> &'static str {
         match self {
-            Self::Key => "AddressInUse",
+            Self::Key | Self::FromPool => "AddressInUse",
             Self::Namespace => "SharingNotAllowed",
             Self::TrafficPolicy => "TrafficPolicyConflict",
             Self::Port(_) => "PortInUse",

@@ -117,6 +117,11 @@ impl Trials {
             && matches!(self.running.get(&(service.uid.clone(), ip)), Some(Trial::InUse | Trial::Failed))
     }
 
+    /// Whether an address was chosen for this Service, but is not published yet.
+    pub(super) fn is_withheld(&self, service: &Service, ip: IpAddr) -> bool {
+        self.running.get(&(service.uid.clone(), ip)).is_some_and(|trial| trial.is_withheld())
+    }
+
     /// Takes the addresses that are withheld away from their Services.
     pub(super) fn withhold(&self, inputs: &mut Cow<'_, Inputs>) {
         let mut withheld: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();

@@ -349,6 +349,7 @@ impl Executor {
             let mut link = LinkStatus::default();
             link.detected = round.inputs.network(&report.name).and_then(|one| one.detected().cloned());
             link.probe = round.probes.get(&report.name).cloned();
+            link.allocations = decision.memory.allocations.status(&report.name);
             if wanted != before || objects.links.get(&report.name) != Some(&link) {
                 let api: Api<VipNetwork> = Api::all(this.client.clone());
                 let cached = network.and_then(|network| network.metadata.resource_version.clone());

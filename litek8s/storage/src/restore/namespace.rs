@@ -8,12 +8,14 @@ mod object;
 mod replaced;
 mod search;
 mod steps;
+mod vips;
 mod writer;
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, Service};
+use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use litek8s_backup::Snapshot;
 use litek8s_daemon::{errln, outln};
@@ -88,6 +90,7 @@ impl RestoreNamespace {
         }
         steps::print(&steps);
         volumes.print().await?;
+        warn_of_lost_vips(client, &steps).await;
         if is_resumed || !self.when.is_newest() {
             warn_of_newer(&sources, backup);
         }
@@ -140,6 +143,22 @@ impl RestoreNamespace {
             });
         }
         Ok(request)
+    }
+}
+
+async fn warn_of_lost_vips(client: &Client, steps: &[Step]) {
+    let saved = steps.iter().filter_map(|step| step.saved.service());
+    let saved = Vec::from_iter(saved.filter(|service| !vips::from_pool(service).is_empty()));
+    if saved.is_empty() {
+        return;
+    }
+    match Api::<Service>::all(client.clone()).list(&ListParams::default()).await {
+        Ok(present) => {
+            for warning in saved.iter().flat_map(|service| vips::warnings(service, &present.items)) {
+                errln!("warning: {warning}");
+            }
+        }
+        Err(error) => errln!("warning: failed to check whether the Services' VIPs are still free: {error}"),
     }
 }
 

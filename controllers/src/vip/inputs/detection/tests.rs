@@ -56,6 +56,23 @@ impl World {
         self.finds(node, (&format!("eth-{node}"), "192.168.1.0/24", "192.168.1.1"), router);
     }
 
+    fn is_elsewhere(&mut self, node: &str) {
+        self.report(node, AttachmentReport::undetected());
+    }
+
+    fn select(&mut self, labels: serde_json::Value) {
+        self.network.spec.base.node_selector = from_value(json!({"matchLabels": labels})).unwrap();
+    }
+
+    /// The VipNetwork is in the home of `a`, and `c` has joined from another.
+    fn two_homes() -> Self {
+        let mut world = Self::at_home(&[("a", HOME), ("c", Silent)]);
+        assert_eq!(world.attached(), "a");
+        world.hears("c", OTHER);
+        assert_eq!(world.attached(), "a");
+        world
+    }
+
     fn holds_vip(&mut self, node: &str) {
         let mut spec = address("web", 1, "192.168.1.50", node).spec;
         spec.network = "home".into();
@@ -67,7 +84,7 @@ impl World {
         let mut link = LinkStatus::default();
         link.detected.clone_from(&detection.status);
         self.objects.links.insert("home".into(), link);
-        if detection.problem.is_none() {
+        if detection.problem.is_none() && detection.absence.is_none() {
             self.network.status = None;
         } else if self.network.status.is_none() {
             let ready = json!({"type": "Ready", "status": "False", "reason": "Any", "message": "",
@@ -214,4 +231,94 @@ fn the_prefix_changes_when_most_live_nodes_have_the_new_one() {
         (world.in_use().as_str(), world.attached().as_str()),
         ("2001:db8:2::/64 via fe80::1", "a b dead")
     );
+}
+
+#[test]
+fn a_network_waits_for_its_home_while_its_nodes_are_away_or_deleted() {
+    let departures: [fn(&mut World); 4] = [
+        |world| world.is_elsewhere("a"),
+        |world| world.hears("a", OTHER),
+        |world| drop(world.objects.nodes.remove(0)),
+        |world| Arc::make_mut(&mut world.objects.nodes[0]).labels_mut().clear(),
+    ];
+    for (number, depart) in departures.into_iter().enumerate() {
+        let mut world = World::two_homes();
+        let selector = json!({"matchExpressions": [{"key": "name", "operator": "Exists"}]});
+        world.network.spec.base.node_selector = from_value(selector).unwrap();
+        world.holds_vip("a");
+        world.detect();
+        let nodes = world.objects.nodes.clone();
+        depart(&mut world);
+        for second in [0, 60, 86_400] {
+            world.second = second;
+            assert_eq!(world.attached(), "", "{number}");
+        }
+        let message = world.detect().absence.unwrap();
+        assert!(message.contains("the router 02:02:02:02:02:02, where a was ("), "{message}");
+        assert!(message.contains("c is behind the router 04:04:04:04:04:04"), "{message}");
+        assert_eq!(world.in_use(), "192.168.1.0/24 via 192.168.1.1");
+        world.objects.nodes = nodes;
+        world.hears("a", HOME);
+        assert_eq!((world.attached().as_str(), world.detect().absence), ("a", None), "{number}");
+    }
+}
+
+#[test]
+fn the_owner_moves_a_waiting_network_on_purpose() {
+    let mut world = World::two_homes();
+    world.is_elsewhere("a");
+    world.select(json!({"name": "misspelt"}));
+    assert_eq!(world.attached(), "");
+    world.network.spec.base.node_selector = None;
+    assert_eq!(world.attached(), "");
+    world.hears("c", Probing);
+    world.select(json!({"name": "c"}));
+    assert_eq!(world.attached(), "");
+    world.hears("c", OTHER);
+    assert_eq!(world.attached(), "c");
+
+    // The router is replaced while the node is behind a spare one, and the owner clears the status.
+    world.is_elsewhere("c");
+    world.detect();
+    world.hears("c", Answers([6; 6]));
+    assert_eq!(world.attached(), "");
+    world.objects.links.clear();
+    assert_eq!(world.attached(), "c");
+}
+
+#[test]
+fn a_router_is_replaced_beside_a_second_home() {
+    let mut world = World::at_home(&[("a", HOME), ("b", HOME), ("c", Silent)]);
+    world.detect();
+    world.hears("c", OTHER);
+    world.hears("a", Answers([6; 6]));
+    for second in [0, 6, 12] {
+        world.second = second;
+        assert_eq!(world.attached(), "b");
+    }
+    world.hears("b", Answers([6; 6]));
+    assert_eq!(world.attached(), "a b");
+}
+
+#[test]
+fn a_link_whose_router_has_never_answered_is_known_by_its_node() {
+    for router in [Silent, HOME] {
+        let mut world = World::at_home(&[("a", Silent), ("c", Silent)]);
+        world.is_elsewhere("c");
+        assert_eq!(world.attached(), "a");
+        world.is_elsewhere("a");
+        world.hears("c", OTHER);
+        assert_eq!([world.attached(), world.attached()], ["", ""]);
+        world.hears("a", router);
+        assert_eq!(world.attached(), "a");
+    }
+}
+
+#[test]
+fn attached_nodes_get_time_to_report_after_an_edit() {
+    let mut world = World::two_homes();
+    world.network.spec.base.interface = "eth-c".into();
+    assert_eq!((world.attached().as_str(), world.detect().wake), ("Detectinga", Some(at(10))));
+    world.second = 10;
+    assert_eq!(world.attached(), "");
 }

@@ -342,6 +342,33 @@ fn an_address_is_published_only_after_no_device_has_answered_for_it() {
 }
 
 #[test]
+fn an_address_that_is_not_published_yet_goes_to_a_service_that_asks_for_it() {
+    let (mut inputs, mut memory) = (world(&["web"], &["203.0.113.50-203.0.113.51"]), Memory::default());
+    probed(&mut inputs, &[]);
+    assert_eq!(round(&mut inputs, &mut memory).2, ["203.0.113.50"]);
+    inputs.services.push(service("dns", &["203.0.113.50"], &[]));
+    assert_eq!(round(&mut inputs, &mut memory).2, ["203.0.113.51"]);
+}
+
+#[test]
+fn a_previous_address_that_a_device_has_taken_is_not_given_back() {
+    let (mut inputs, mut memory) = (world(&["web"], &["203.0.113.50-203.0.113.51"]), Memory::default());
+    inputs.services[0].history.restored = vec!["203.0.113.51".parse().unwrap()];
+    assert_eq!(settle_beside(&["203.0.113.51"], &mut inputs, &mut memory), ["web: 203.0.113.50"]);
+}
+
+#[test]
+fn a_restored_service_waits_for_the_network_of_its_address() {
+    let mut inputs = world(&["web"], &["203.0.113.50"]);
+    let mut home = network("home", "", 0);
+    home.spec.base.pool = vec!["192.168.1.50-192.168.1.59".into()];
+    home.detection.problem = Some(("Detecting", String::new()));
+    inputs.networks.push(home);
+    inputs.services[0].history.restored = vec!["192.168.1.55".parse().unwrap()];
+    assert_eq!(said(&decide(&inputs, &Memory::default())), ["web: 192.168.1.55"]);
+}
+
+#[test]
 fn a_node_that_does_not_probe_delays_an_address_only_briefly() {
     let (mut inputs, mut memory) = (world(&["web"], &["203.0.113.50"]), Memory::default());
     probed(&mut inputs, &[]);
@@ -381,4 +408,11 @@ fn services_keep_their_host_parts_in_a_new_prefix_even_during_a_move() {
         placed.sort_unstable();
         assert_eq!(placed, [("2001:db8:2::51/64", "b"), ("2001:db8:2::52/64", "a")]);
     }
+
+    renumber(&mut inputs, "2001:db8:2");
+    for name in ["fourth", "first"] {
+        inputs.services.push(Service { families: vec!["IPv6".into()], ..unnamed(name) });
+    }
+    let addresses = said(&decide(&inputs, &memory));
+    assert_eq!(addresses[..2], ["first: 2001:db8:2::50", "fourth: 2001:db8:2::53"]);
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use litek8s_crds::VipService;
 
-use crate::vip::inputs::{Inputs, Service};
+use crate::vip::inputs::{Inputs, Network, Service};
 use crate::vip::placement::grants::eligible;
 use crate::vip::placement::networks::{ActiveNetwork, Networks};
 use crate::vip::placement::sharing::{self, Conflict};
@@ -64,8 +64,7 @@ impl<'a> Users<'a> {
             })
     }
 
-    /// The lowest address of these pools that a Service can share with all who have it. While nobody has it, those who
-    /// ask for it count, and must be of its namespace: the Service would come before them.
+    /// The lowest address of these pools that a Service can share.
     pub(super) fn shareable(
         &self,
         service: &Service,
@@ -74,21 +73,31 @@ impl<'a> Users<'a> {
     ) -> Option<IpAddr> {
         service.sharing_key()?;
         pools.iter().find_map(|network| {
-            let mut used = network.pool.iter().flat_map(|&(first, last)| self.by_address.range(first..=last));
-            let fits = |user: &&Service| sharing::conflict(service, user, Some(network.input)).is_none();
-            used.find_map(|(&ip, users)| {
-                let has_it = |user: &&Service| {
-                    user.unnamed.is_some()
-                        || user.is_incumbent(ip)
-                        || holders.get(&ip).is_some_and(|holders| holders.contains(&&user.key))
-                };
-                let is_shareable = if users.iter().any(has_it) {
-                    users.iter().all(|user| !has_it(user) || fits(user))
-                } else {
-                    users.iter().all(|user| fits(user) && user.key.namespace == service.key.namespace)
-                };
-                is_shareable.then_some(ip)
-            })
+            let used = network.pool.iter().flat_map(|&(first, last)| self.by_address.range(first..=last));
+            used.map(|(&ip, _)| ip).find(|&ip| self.can_share(service, ip, Some(network.input), holders))
         })
+    }
+
+    /// Whether a Service can share an address with all who have it. While nobody has it, those who ask for it count, and
+    /// must be of its namespace: the Service would come before them.
+    pub(super) fn can_share(
+        &self,
+        service: &Service,
+        ip: IpAddr,
+        network: Option<&Network>,
+        holders: &BTreeMap<IpAddr, Vec<&VipService>>,
+    ) -> bool {
+        let Some(users) = self.by_address.get(&ip) else { return false };
+        let fits = |user: &&Service| sharing::conflict(service, user, network).is_none();
+        let has_it = |user: &&Service| {
+            user.unnamed.is_some()
+                || user.is_incumbent(ip)
+                || holders.get(&ip).is_some_and(|holders| holders.contains(&&user.key))
+        };
+        if users.iter().any(has_it) {
+            users.iter().all(|user| !has_it(user) || fits(user))
+        } else {
+            users.iter().all(|user| fits(user) && user.key.namespace == service.key.namespace)
+        }
     }
 }

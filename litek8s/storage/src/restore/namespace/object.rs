@@ -3,8 +3,13 @@
 #[cfg(test)]
 mod tests;
 
+use k8s_openapi::api::core::v1::Service;
 use kube::api::ApiResource;
+use litek8s_crds::names::ANNOTATION_PREVIOUS_ADDRESSES;
+use serde::Deserialize;
 use serde_json::{Value, json};
+
+use super::vips;
 
 /// Resources that only report on others, by group and name. Jobs are here too, because they would run a second time.
 const NOT_RESTORED: [(&str, &str); 7] = [
@@ -20,8 +25,9 @@ const NOT_RESTORED: [(&str, &str); 7] = [
 /// copy of a database's password.
 const RECREATED: [&str; 4] = ["Pod", "ReplicaSet", "ControllerRevision", "EndpointSlice"];
 /// The beginnings of annotations that controllers keep about one instance of an object.
-const CONTROLLER_ANNOTATIONS: [&str; 7] = [
+const CONTROLLER_ANNOTATIONS: [&str; 8] = [
     ANNOTATION_RESTORING,
+    ANNOTATION_PREVIOUS_ADDRESSES,
     "deployment.kubernetes.io/revision",
     "deprecated.daemonset.template.generation",
     "kubernetes.io/service-account.uid",
@@ -79,6 +85,16 @@ impl Saved {
             && ["", "apps", "batch", "discovery.k8s.io"].contains(&self.resource.group.as_str())
     }
 
+    /// The object, if it is a Service.
+    pub(super) fn service(&self) -> Option<Service> {
+        self.is("Service").then(|| Service::deserialize(&self.json).ok()).flatten()
+    }
+
+    /// The VIPs that a Service had from a pool, separated by commas.
+    fn previous_vips(&self) -> Option<String> {
+        Some(vips::from_pool(&self.service()?).join(",")).filter(|vips| !vips.is_empty())
+    }
+
     pub(super) fn owners(&self) -> &[Value] {
         self.json["metadata"]["ownerReferences"].as_array().map_or(&[], Vec::as_slice)
     }
@@ -103,6 +119,13 @@ impl Saved {
             _ if self.is("Namespace") => 0,
             // A token Secret is deleted if its ServiceAccount does not exist.
             _ if self.is("ServiceAccount") => 1,
+            // A Service that had no VIP could otherwise get that of one which is restored after it.
+            _ if self.json["spec"]["type"] == "LoadBalancer"
+                && self.json["status"]["loadBalancer"]["ingress"][0].is_null()
+                && self.previous_vips().is_none() =>
+            {
+                3
+            }
             _ if self.is("ResourceQuota") => 5,
             _ if is_any(&["Pod", "ReplicationController"]) => 4,
             "" | "rbac.authorization.k8s.io" | "networking.k8s.io" => 2,
@@ -119,6 +142,9 @@ impl Saved {
     /// The object to create: what its author wrote, with the defaults.
     pub(super) fn desired(&self) -> Value {
         let mut object = authored(&self.json);
+        if let Some(vips) = self.previous_vips() {
+            object["metadata"]["annotations"][ANNOTATION_PREVIOUS_ADDRESSES] = vips.into();
+        }
         if self.is_token() {
             remove(&mut object, &["data"]);
         } else if self.is(CLAIM) {

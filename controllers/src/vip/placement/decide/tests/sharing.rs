@@ -1,5 +1,7 @@
 //! Shared addresses and the annotations of other load balancers, from objects to objects.
 
+mod ownership;
+
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
@@ -46,7 +48,8 @@ impl World {
     fn new() -> Self {
         let network = |name: &str, cidr: &str, pool: &str, pool_name: &str| {
             let mut spec = json!(fixture::network(name, cidr, 0).spec);
-            (spec["pool"], spec["poolName"]) = (json!([pool]), json!(pool_name));
+            (spec["pool"], spec["poolName"], spec["poolOnly"]) =
+                (json!([pool]), json!(pool_name), json!(false));
             read(json!({"metadata": {"name": name, "uid": name}, "spec": spec}))
         };
         let objects = Objects {
@@ -133,6 +136,11 @@ impl World {
                 self.service(&report.uid).status = serde_json::from_value(new).unwrap();
                 has_changed = true;
             }
+        }
+        for network in &mut self.objects.networks {
+            let link = self.objects.links.entry(network.name_any()).or_default();
+            link.allocations = decision.memory.allocations.status(&network.name_any());
+            Arc::make_mut(network).status.get_or_insert_default();
         }
         self.memory = decision.memory;
         has_changed
@@ -369,10 +377,10 @@ fn with_pool_only_no_service_has_an_address_outside_the_pool() {
     let placed = world.edit("former", json!({}), port(80)).settle();
     assert!(placed.starts_with("inside=.103 outside=.104 former=.10 "), "{placed}");
 
-    Arc::make_mut(&mut world.objects.networks[0]).spec.pool_only = true;
+    Arc::make_mut(&mut world.objects.networks[0]).spec.pool_only = Some(true);
     let placed = world.settle();
     assert!(placed.starts_with("inside=.103 outside= former=.100 "), "{placed}");
     assert_eq!(world.objects.addresses.len(), 2, "{placed}");
     world.assert_reports("outside", "OutsidePool");
-    world.assert_reports("outside", "VipNetwork public has poolOnly");
+    world.assert_reports("outside", "outside the pool of VipNetwork public");
 }

@@ -82,3 +82,18 @@ fn a_service_gives_up_only_the_allocation_that_is_taken() {
     assert!(release_allocations(&mut service, "spec.ports[0].nodePort: Invalid value"));
     assert_eq!(service["spec"], json!({"ports": [{}]}));
 }
+
+#[test]
+fn a_service_asks_for_its_vips_before_one_without_any_is_created() {
+    let condition = json!({"type": "netwrangler.dev/VipsReady", "status": "True", "reason": "Ready", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let balancer = |name: &str, ingress: Value| {
+        let status = json!({"conditions": [condition], "loadBalancer": {"ingress": ingress}});
+        saved(&format!("v1 Service {name}"), json!({"spec": {"type": "LoadBalancer"}, "status": status}))
+    };
+    let web = balancer("web", json!([{"ip": "192.0.2.50"}, {"ip": "fd00::50"}]));
+    assert_eq!(web.change(Some(&web.json)), Change::None);
+    let all = select(vec![balancer("admin", json!([])), web]);
+    let annotations = Vec::from_iter(all.iter().map(|it| it.desired()["metadata"]["annotations"].clone()));
+    assert_eq!(annotations, [json!({ANNOTATION_PREVIOUS_ADDRESSES: "192.0.2.50,fd00::50"}), json!({})]);
+}
