@@ -64,7 +64,7 @@ pub const ANNOTATION_MDNS_NAME: &str = "netwrangler.dev/mdns-name";
 /// without `.local`, and all addresses of that name.
 pub const ANNOTATION_MDNS_NAMES: &str = "netwrangler.dev/mdns-names";
 /// Annotation of a Service, copied to its VipAddresses: whether ports that are not the Service's are [`OPEN`] or
-/// [`CLOSED`] at its VIPs. Without it they are open only where the node has an address of its own in the VIP's network.
+/// [`CLOSED`] at its VIPs. Without it they are closed.
 pub const ANNOTATION_OTHER_PORTS: &str = "netwrangler.dev/other-ports";
 /// A value of [`ANNOTATION_OTHER_PORTS`].
 pub const OPEN: &str = "open";

@@ -27,6 +27,7 @@ const CONNECTIONS: usize = 64;
 const MAX_HEAD: usize = 16 << 10;
 /// The time limit for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(10);
+const FORBIDDEN: &str = "the metrics are served only to private networks and to the cluster\n";
 
 /// Whether a daemon is ready, and if not, why. Clones share the state.
 #[derive(Debug, Clone)]
@@ -87,13 +88,30 @@ pub async fn serve(
     readiness: Readiness,
     shutdown: CancellationToken,
 ) {
+    serve_to(listener, metrics, readiness, shutdown, |_| true).await;
+}
+
+/// As [`serve`], but only the clients that `may_read` admits get the metrics. Health checks answer everybody.
+pub async fn serve_to(
+    listener: TcpListener,
+    metrics: Metrics,
+    readiness: Readiness,
+    shutdown: CancellationToken,
+    may_read: impl Fn(IpAddr) -> bool,
+) {
     let total = (open_files::limit() / 16).clamp(2, CONNECTIONS);
     let limits = Limits { total, unauthenticated: total, per_source: total / 2, per_client: 0 };
-    accept::limited(listener, &Limiter::new("metrics", limits), &shutdown, |stream, _, slot| {
+    accept::limited(listener, &Limiter::new("metrics", limits), &shutdown, |stream, client, slot| {
+        let may_read = may_read(client.ip().to_canonical());
         let (metrics, readiness, shutdown) = (metrics.clone(), readiness.clone(), shutdown.clone());
         tokio::spawn(async move {
             let service = service_fn(|request: Request<Incoming>| {
-                let response = answer(request.uri(), &metrics, &readiness);
+                let response = match request.uri().path() {
+                    "/metrics" if !may_read => {
+                        respond(StatusCode::FORBIDDEN, "text/plain", FORBIDDEN.to_owned())
+                    }
+                    _ => answer(request.uri(), &metrics, &readiness),
+                };
                 async move { Ok::<_, Infallible>(response) }
             });
             let connection = hyper::server::conn::http1::Builder::new()
@@ -130,6 +148,10 @@ pub fn answer(uri: &http::Uri, metrics: &Metrics, readiness: &Readiness) -> Resp
         },
         _ => (StatusCode::NOT_FOUND, "text/plain", "/healthz, /readyz and /metrics are here\n".to_owned()),
     };
+    respond(status, kind, body)
+}
+
+fn respond(status: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
@@ -179,6 +201,25 @@ mod tests {
         assert_eq!(ask("/readyz", &readiness).await.0, 503);
         assert!(ask("/metrics", &readiness).await.1.contains("process_threads"));
         assert_eq!(ask("/debug", &readiness).await.0, 404);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_may_not_read_the_metrics_gets_only_the_health_checks() {
+        let listener = listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let (address, end) = (listener.local_addr().unwrap(), CancellationToken::new());
+        let is_other = |client: IpAddr| !client.is_loopback();
+        let serving =
+            tokio::spawn(serve_to(listener, Metrics::default(), Readiness::new(""), end.clone(), is_other));
+        for (path, status) in [("/metrics", 403), ("/metrics?x", 403), ("/healthz", 200)] {
+            let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+            let (mut sender, connection) =
+                hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
+            tokio::spawn(connection);
+            let request = Request::get(path).body(Full::new(Bytes::new())).unwrap();
+            assert_eq!(sender.send_request(request).await.unwrap().status().as_u16(), status, "{path}");
+        }
+        end.cancel();
+        serving.await.unwrap();
     }
 
     #[tokio::test]

@@ -34,6 +34,7 @@ mod pod_attribution;
 mod probe_results;
 mod probe_targets;
 mod renaming;
+mod scrapers;
 
 pub use builder::Builder;
 pub use litek8s_dns::DnsOptions;

@@ -1,6 +1,6 @@
 //! The list of the agent's components, and their start and cleanup.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -34,7 +34,7 @@ use crate::reachability::FailureDetector;
 use crate::status::StatusServer;
 use crate::streams::StreamServer;
 use crate::vip::Vips;
-use crate::{ComponentOptions, Options, departure, kubelet, lock, pods, policy, proxy, renaming};
+use crate::{ComponentOptions, Options, departure, kubelet, lock, pods, policy, proxy, renaming, scrapers};
 
 /// The components of this node.
 fn components(context: &Context<'_>) -> anyhow::Result<Components> {
@@ -185,7 +185,11 @@ async fn start(
     };
     let shutdown = CancellationToken::new();
     let _shutdown = shutdown.clone().drop_guard();
-    serve(options.listen, context.metrics.clone(), &context.readiness, &shutdown).await?;
+    // The chart chooses the node's address for its agents, and that may be a public one.
+    let nodes = options.in_cluster.then(|| context.client.nodes());
+    let may_read =
+        move |client| nodes.as_ref().is_none_or(|nodes| scrapers::admits(client, &nodes.objects()));
+    serve(options.listen, context.metrics.clone(), &context.readiness, &shutdown, may_read).await?;
     let detector = FailureDetector::open(&context, reachability);
     let kernel = KernelFeatures::start(&context);
     let kernel_problem = OptionFuture::from(kernel.as_ref().map(KernelFeatures::first_problem));
@@ -230,17 +234,20 @@ async fn serve(
     metrics: Metrics,
     ready: &Readiness,
     shutdown: &CancellationToken,
+    may_read: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
 ) -> anyhow::Result<Option<JoinHandle<()>>> {
     let Some(address) = address else { return Ok(None) };
     let listener = serve::listen(address).await?;
-    Ok(Some(tokio::spawn(serve::serve(listener, metrics, ready.clone(), shutdown.clone()))))
+    Ok(Some(tokio::spawn(serve::serve_to(listener, metrics, ready.clone(), shutdown.clone(), may_read))))
 }
 
 /// Cleans up. With `--listen` the process then stays until `shutdown` and reports that it is ready, so the rollout of a
 /// DaemonSet completes when every node is clean.
 async fn cleanup_and_stay(options: &Options, shutdown: CancellationToken) -> anyhow::Result<()> {
     let ready = Readiness::new("not everything is removed yet");
-    let server = serve(options.listen, Metrics::default(), &ready, &shutdown).await?;
+    let server =
+        serve(options.listen, Metrics::default(), &ready, &shutdown, |client| scrapers::admits(client, &[]))
+            .await?;
     cleanup(options).await?;
     ready.ready();
     if let Some(server) = server {
