@@ -24,6 +24,7 @@ mod events;
 mod extensions;
 pub mod filters;
 pub mod flow_control;
+mod full_disk;
 pub mod health;
 mod heartbeats;
 pub mod join;

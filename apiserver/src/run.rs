@@ -151,6 +151,7 @@ impl Server {
         let advertised = advertised(&options, &addresses, &startup).await;
         startup.check_directory(&options, advertised).await?;
         upgrade::snapshot(&options, schedule.as_ref()).await;
+        crate::full_disk::make_room(&options.data_dir);
         let mut member = Member::prepare(&options, advertised, &startup).await?;
         startup.prepare(&mut options, member.joined());
         let (replica, encryption) = member.open_replica(&options).await?;

@@ -37,7 +37,7 @@ mod uptime;
 
 pub use config::{Clock, Config, Flushing, MonotonicClock, Timers};
 pub use error::{OpenError, ProposeError, ReadError};
-pub use log::{LogError, release_reserved_space};
+pub use log::{LogError, release_reserve_file, release_reserved_space};
 pub use peer::{Peer, Start, Transport, leads_home};
 pub use recover::Remains;
 pub use replica::Replica;

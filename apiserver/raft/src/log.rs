@@ -22,7 +22,7 @@ use tokio::sync::{Notify, oneshot};
 
 pub(crate) use record::{Kind, Position, Record};
 pub(crate) use reserve::PIECES;
-pub use reserve::release_reserved_space;
+pub use reserve::{release_reserve_file, release_reserved_space};
 pub(crate) use vote::Ballot;
 pub(crate) use writer::Done;
 

@@ -221,6 +221,8 @@ pub(crate) struct Snapshots {
     size: AtomicU64,
     /// Whether a snapshot was requested, whatever its size.
     asked: AtomicBool,
+    /// Whether new snapshots include the end of the history.
+    keeps_history: AtomicBool,
 }
 
 impl Snapshots {
@@ -234,6 +236,7 @@ impl Snapshots {
             current: Mutex::default(),
             size: AtomicU64::new(0),
             asked: AtomicBool::new(false),
+            keeps_history: AtomicBool::new(true),
         };
         let Some(newest) = newest else {
             return Ok((snapshots, None));
@@ -250,6 +253,11 @@ impl Snapshots {
     /// Bytes of the current snapshot; 0 when there is none.
     pub(crate) fn size(&self) -> u64 {
         self.size.load(Ordering::Relaxed)
+    }
+
+    /// Without the history, watches cannot resume from before the snapshot after a restart, and list again.
+    pub(crate) fn keep_history(&self, keep: bool) {
+        self.keeps_history.store(keep, Ordering::Relaxed);
     }
 
     /// Requests a snapshot, whatever its size.
@@ -294,7 +302,11 @@ impl Snapshots {
         self.make_current(state, || {
             let write = || {
                 let mut file = Checked::new(self.disk.create(UNFINISHED)?);
-                encode(&mut file, state)?;
+                let mut state = state.clone();
+                if !self.keeps_history.load(Ordering::Relaxed) {
+                    state.store.skip_to(state.store.revision());
+                }
+                encode(&mut file, &state)?;
                 file.finish()
             };
             // The log may be waiting for the space that the incomplete file takes.

@@ -3,7 +3,8 @@
 //!
 //! Deleting objects frees space only through a new snapshot, which is written beside the old one. So growth ends while
 //! that snapshot still fits, with a margin for the log of the deletions. Small updates go on, until together they have
-//! used an allowance that is a small part of the margin.
+//! used an allowance that is a small part of the margin. Near that limit, snapshots leave out the history, which still has
+//! the deleted objects.
 
 use litek8s_store::{Command, Meta, ObjectKey, View};
 
@@ -68,10 +69,10 @@ pub(crate) struct Usage {
     pub(crate) space: Space,
     /// The number of files of the reserve, and their size.
     pub(crate) reserve: (usize, u64),
-    /// The objects.
+    /// The objects, and so the least size of a new snapshot.
     pub(crate) live: u64,
-    /// A new snapshot.
-    pub(crate) snapshot: u64,
+    /// What the history would add to a snapshot.
+    pub(crate) history: u64,
     /// What a compaction would free.
     pub(crate) garbage: u64,
 }
@@ -87,6 +88,8 @@ pub(crate) struct Plan {
     pub(crate) reserve: Option<u64>,
     /// Compact the log, after releasing this many files of the reserve.
     pub(crate) compact: Option<usize>,
+    /// Whether snapshots have room for the history.
+    pub(crate) keep_history: bool,
 }
 
 /// The allowance of [`Growth`], for segments of up to `segment` bytes: a sixteenth of the margin. Growth takes its size
@@ -102,22 +105,25 @@ fn margin(segment: u64, total: u64) -> u64 {
 /// Plans for a log with segments of up to `segment` bytes. With the default of 16 MiB the reserve is 16 MiB and the
 /// margin 32 MiB, but neither is more than an eighth of the disk.
 pub(crate) fn plan(usage: Usage, segment: u64) -> Plan {
-    let Usage { space: Space { available, total }, reserve: (pieces, reserved), live, snapshot, garbage } =
+    let Usage { space: Space { available, total }, reserve: (pieces, reserved), live, history, garbage } =
         usage;
     let piece = (segment.min(total / 8) / PIECES as u64).max(1);
     let (margin, smallest) = (margin(segment, total), segment / 16);
     let missing = PIECES.saturating_sub(pieces) as u64 * piece;
-    let headroom = available.checked_signed_diff(missing + snapshot + margin).unwrap_or(i64::MAX);
+    let headroom = available.checked_signed_diff(missing + live + margin).unwrap_or(i64::MAX);
     let spare = u64::try_from(headroom).unwrap_or(0);
     // A compaction rewrites all objects, so it has to free a good part of that, but it must come within the margin.
     let worthwhile = garbage >= (live / 8).min(margin / 2).max(smallest);
-    let lacking = (snapshot + smallest).saturating_sub(available);
+    // After deletions it is cheap, and does not wait until a burst of new objects is refused.
+    let is_due = spare < margin || (garbage >= live / 2 && garbage > spare / 16);
+    let lacking = (live + smallest).saturating_sub(available);
     let release = usize::try_from(lacking.div_ceil((reserved / pieces.max(1) as u64).max(1))).ok();
     Plan {
         headroom,
         segment_size: (spare / 4).clamp(smallest, segment),
-        reserve: (missing > 0 && available >= piece + snapshot + smallest).then_some(piece),
-        compact: release.filter(|release| spare < margin && worthwhile && *release <= pieces),
+        reserve: (missing > 0 && available >= piece + live + smallest).then_some(piece),
+        compact: release.filter(|release| is_due && worthwhile && *release <= pieces),
+        keep_history: spare / 16 >= history,
     }
 }
 
@@ -133,7 +139,7 @@ mod tests {
     fn planned(available: u64, live: u64, garbage: u64) -> Plan {
         let (space, live) = (Space { available: available * MIB, total: 1024 * MIB }, live * MIB);
         plan(
-            Usage { space, reserve: (PIECES, 16 * MIB), live, snapshot: live, garbage: garbage * MIB },
+            Usage { space, reserve: (PIECES, 16 * MIB), live, history: 4 * MIB, garbage: garbage * MIB },
             16 * MIB,
         )
     }
@@ -141,18 +147,29 @@ mod tests {
     #[test]
     fn growth_ends_while_a_snapshot_still_fits() {
         assert_eq!(
-            planned(500, 100, 60),
-            Plan { headroom: 368 << 20, segment_size: 16 * MIB, reserve: None, compact: None }
+            planned(500, 100, 40),
+            Plan {
+                headroom: 368 << 20,
+                segment_size: 16 * MIB,
+                reserve: None,
+                compact: None,
+                keep_history: true
+            }
         );
         assert_eq!(
             planned(131, 100, 0),
-            Plan { headroom: -1 << 20, segment_size: MIB, reserve: None, compact: None }
+            Plan { headroom: -1 << 20, segment_size: MIB, reserve: None, compact: None, keep_history: false }
         );
     }
 
     #[test]
     fn a_nearly_full_disk_is_compacted_before_the_margin_is_used_up() {
         assert_eq!([15, 16].map(|garbage| planned(432 - garbage, 400, garbage).compact), [None, Some(0)]);
+    }
+
+    #[test]
+    fn deleted_objects_are_compacted_away_if_their_room_matters() {
+        assert_eq!([300, 1000].map(|available| planned(available, 10, 40).compact), [Some(0), None]);
     }
 
     #[test]

@@ -74,7 +74,7 @@ impl FrontProxy {
             life: YEAR,
         };
         let authority = self.authority.lock().unwrap_or_else(PoisonError::into_inner);
-        let (identity, new) = authority.identity(&self.directory, NAME, &leaf, now)?;
+        let (identity, new) = crate::full_disk::identity(&authority, &self.directory, NAME, &leaf, now)?;
         if new {
             tracing::info!("the certificate for aggregated servers is made");
         }

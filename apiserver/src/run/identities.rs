@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use super::credentials::KubeconfigAccess;
 use crate::authority::Pki;
 use crate::bootstrap::api_service_address;
-use crate::kubeconfig;
 use crate::options::Options;
 use crate::request::MASTERS;
+use crate::{full_disk, kubeconfig};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// How often the certificates are checked for renewal, by the time of day, so that a corrected clock is noticed.
@@ -93,12 +93,12 @@ impl Identities {
     pub(super) fn server(&self, now: SystemTime) -> anyhow::Result<(Identity, bool)> {
         let mut leaf = self.server.clone();
         leaf.addresses = unique(leaf.addresses.into_iter().chain(self.pki.further_addresses()).collect());
-        Ok(self.pki.trust().authority().identity(&self.directory, "server", &leaf, now)?)
+        Ok(full_disk::identity(self.pki.trust().authority(), &self.directory, "server", &leaf, now)?)
     }
 
     /// The certificate for connections to other servers, and whether it was just issued.
     pub(super) fn peer(&self, now: SystemTime) -> anyhow::Result<(Identity, bool)> {
-        Ok(self.pki.trust().authority().identity(&self.directory, "peer", &self.peer, now)?)
+        Ok(full_disk::identity(self.pki.trust().authority(), &self.directory, "peer", &self.peer, now)?)
     }
 
     /// Writes the administrator's kubeconfig, unless the present one is up to date.
@@ -111,10 +111,17 @@ impl Identities {
             usage: Usage::Client,
             life: YEAR,
         };
-        let (admin, _) = self.pki.trust().authority().identity(&self.directory, "admin", &leaf, now)?;
+        let (admin, _) =
+            full_disk::identity(self.pki.trust().authority(), &self.directory, "admin", &leaf, now)?;
         let text = kubeconfig::render(&self.kubeconfig_server, &self.pki.trust().bundle, &admin);
         let path = &self.kubeconfig;
-        self.kubeconfig_access.write(path, &text).with_context(|| format!("cannot write {}", path.display()))
+        match self.kubeconfig_access.write(path, &text) {
+            Err(error) if full_disk::is_full(&error) => {
+                tracing::warn!(path = %path.display(), %error, retry = true, "failed to write the kubeconfig, retrying");
+                Ok(())
+            }
+            written => written.with_context(|| format!("cannot write {}", path.display())),
+        }
     }
 
     /// Until `stop`, renews each certificate once two thirds of its lifetime have passed.

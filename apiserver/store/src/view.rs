@@ -39,10 +39,10 @@ impl View {
         self.inner.frame.size
     }
 
-    /// An estimate of the bytes that [`crate::Store::encode`] writes for this state. It is too high rather than too low,
-    /// except that it leaves out the outcomes of proposals in flight.
-    pub fn encoded_size(&self) -> usize {
-        self.size() + self.inner.history.encoded_size(self.size()).min(TAIL_BYTES)
+    /// An estimate of the bytes that [`crate::Store::encode`] writes for the history, beside [`Self::size`]. It is too
+    /// high rather than too low.
+    pub fn encoded_history_size(&self) -> usize {
+        self.inner.history.encoded_size(self.size()).min(TAIL_BYTES)
     }
 
     /// The object with this key.

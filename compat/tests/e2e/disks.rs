@@ -93,9 +93,38 @@ async fn a_full_disk_takes_deletions_and_a_missing_file_is_refused() -> Result<(
     begin(&cluster)?;
     ensure!(cluster.lab.process(Role::Apiserver, &server)?.alive(), "all of it without a restart");
 
+    starts_without_a_free_block(&cluster, &server).await?;
     ends_when_it_cannot_write(&cluster, &server)?;
     refuses_what_is_incomplete(&cluster, &server)?;
     cluster.passed()
+}
+
+/// The server needs new certificates. It saves them if its store has a reserve, and starts without one too.
+async fn starts_without_a_free_block(cluster: &Cluster, server: &Member) -> Result<()> {
+    let (directory, disk) = (cluster.lab.data_dir(server), cluster.lab.disk(server));
+    for has_reserve in [true, false] {
+        let name = format!("old-{has_reserve}");
+        eventually("space for an object", || {
+            ensure!(create(cluster, &name, 1, &[])?);
+            Ok(())
+        })?;
+        cluster.lab.kill(Role::Apiserver, server)?;
+        for certificate in ["server.crt", "peer.crt", "admin.crt"] {
+            std::fs::remove_file(directory.join("pki").join(certificate))?;
+        }
+        for entry in std::fs::read_dir(directory.join("raft"))?.flatten() {
+            if !has_reserve && entry.file_name().to_string_lossy().starts_with("reserve-") {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        disk.fill()?;
+        cluster.lab.revive().await?;
+        eventually("a read", || cluster.kubectl.ok(&["-n", "much", "get", "configmap", &name]))?;
+        cluster.kubectl.ok(&["-n", "much", "delete", "configmap", &name])?;
+        ensure!(!has_reserve || directory.join("pki/server.crt").exists(), "the certificate was not saved");
+        disk.free()?;
+    }
+    Ok(())
 }
 
 /// Makes the files of the store immutable, so that a write fails with an error that does not pass.

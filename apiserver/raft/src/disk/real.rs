@@ -2,17 +2,24 @@
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::fs::{FallocateFlags, fallocate, fstatfs, fstatvfs};
 use rustix::io::Errno;
 
 use super::{Disk, DiskFile, Space};
 
 const LOCK: &str = "lock";
+/// How much of the blocks that ext4 reserves for root counts as free. A container that runs as root can use them up, and
+/// what is freed afterwards would otherwise stay invisible.
+const ROOT_BYTES: u64 = 128 << 20;
+/// The most that ext4 keeps even from root (`s_resv_clusters`).
+const EXT4_OWN_BYTES: u64 = 16 << 20;
+/// The inode of the host's user namespace (`PROC_USER_INIT_INO`).
+const HOST_USER_NAMESPACE: u64 = 0xEFFF_FFFD;
 
 /// A directory of the file system (mode 0700, files 0600), held by one process at a time.
 pub struct RealDisk {
@@ -40,6 +47,13 @@ impl RealDisk {
             parent.sync_all()?;
         }
         Ok(Self { path: path.to_owned(), directory, lock: Mutex::new(Some(lock)) })
+    }
+
+    fn may_use_reserved_blocks(&self) -> bool {
+        // The number is `EXT4_SUPER_MAGIC`, whose type differs between architectures.
+        fstatfs(&self.directory).is_ok_and(|found| found.f_type == 0xEF53)
+            && rustix::process::geteuid().is_root()
+            && std::fs::metadata("/proc/self/ns/user").is_ok_and(|it| it.ino() == HOST_USER_NAMESPACE)
     }
 }
 
@@ -98,7 +112,12 @@ impl Disk for RealDisk {
         // File systems without a limit, such as ramfs, report no blocks.
         let found = fstatvfs(&self.directory).ok().filter(|found| found.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Some(Space { available: bytes(found.f_bavail), total: bytes(found.f_blocks) })
+        let for_root = bytes(found.f_bfree).saturating_sub(EXT4_OWN_BYTES).min(ROOT_BYTES);
+        let mut available = bytes(found.f_bavail);
+        if for_root > available && self.may_use_reserved_blocks() {
+            available = for_root;
+        }
+        Some(Space { available, total: bytes(found.f_blocks) })
     }
 
     fn release(&self) {

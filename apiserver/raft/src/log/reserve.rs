@@ -30,6 +30,11 @@ pub fn release_reserved_space(store: &Path) {
     }
 }
 
+/// Gives one file of the reserve of a store that is not open back to the file system. Returns false if there is none.
+pub fn release_reserve_file(store: &Path) -> bool {
+    (0..PIECES).rev().any(|number| std::fs::remove_file(store.join(name(number))).is_ok())
+}
+
 impl Reserve {
     /// Finds the reserve of an earlier run.
     pub(super) fn open(disk: &dyn Disk) -> Self {

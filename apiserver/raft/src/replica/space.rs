@@ -172,7 +172,8 @@ struct Keeper {
     segment_size: u64,
     /// What log and snapshot took beyond the objects after the last compaction. Another one would not free that.
     overhead: u64,
-    compaction: Option<JoinHandle<bool>>,
+    /// Its result is the size of the objects at its start, if it succeeds.
+    compaction: Option<JoinHandle<Option<u64>>>,
     /// Whether it was logged that the disk is nearly full.
     warned: bool,
 }
@@ -188,6 +189,7 @@ impl Keeper {
             return inner.admission.headroom.load(Ordering::Relaxed);
         };
         inner.log.set_segment_size(usize::try_from(plan.segment_size).unwrap_or(usize::MAX));
+        inner.snapshots.keep_history(plan.keep_history);
         let log = inner.log.shared().clone();
         if let Some(release) =
             plan.compact.filter(|_| self.compaction.is_none() && inner.log.blocked().is_none())
@@ -196,7 +198,9 @@ impl Keeper {
             // Without the reserve the snapshot may not fit, which is reported then.
             let _ = inner.write_files(released).await;
             let compacting = timeout(COMPACTION_TIMEOUT, replica.clone().compact());
-            self.compaction = Some(spawn(async { matches!(compacting.await, Ok(Ok(()))) }));
+            let live = replica.view().size() as u64;
+            self.compaction =
+                Some(spawn(async move { matches!(compacting.await, Ok(Ok(()))).then_some(live) }));
         } else if let Some(size) = plan.reserve {
             match inner.write_files(move || log.reserve.add(log.disk.as_ref(), size)).await {
                 Ok(()) => inner.log.shared().changed.notify_one(),
@@ -227,13 +231,17 @@ impl Keeper {
         let live = view.size() as u64;
         let beyond = (inner.log.size() + inner.snapshots.size()).saturating_sub(live);
         let compacted = match self.compaction.take_if(|compaction| compaction.is_finished()) {
-            Some(compaction) => compaction.await.unwrap_or(false),
-            None => false,
+            Some(compaction) => compaction.await.unwrap_or(None),
+            None => None,
         };
-        self.overhead = if compacted { beyond } else { self.overhead.min(beyond) };
-        let (reserve, snapshot) = (inner.log.shared().reserve.held(), view.encoded_size() as u64);
+        self.overhead = match compacted {
+            // What was deleted meanwhile may be in the new snapshot.
+            Some(before) => beyond.saturating_sub(before.saturating_sub(live)),
+            None => self.overhead.min(beyond),
+        };
+        let (reserve, history) = (inner.log.shared().reserve.held(), view.encoded_history_size() as u64);
         Some(plan(
-            Usage { space, reserve, live, snapshot, garbage: beyond - self.overhead },
+            Usage { space, reserve, live, history, garbage: beyond - self.overhead },
             self.segment_size,
         ))
     }

@@ -143,6 +143,32 @@ async fn small_updates_do_not_take_the_room_for_deletions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn deleting_objects_gives_their_room_back() {
+    let (_disk, replica) = on_small_disk().await;
+    let mut counts = Vec::new();
+    for round in 0..3 {
+        let mut names = Vec::new();
+        for name in (0..100).map(|number| format!("r{round}n{number}")) {
+            let object = format!(r#"{{"metadata":{{"uid":"{name}"}},"x":"{}"}}"#, "x".repeat(3000)).into();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            match replica.propose(Command::Create { key: key(&name), object, claims: Vec::new() }, None).await
+            {
+                Ok(_) => names.push(name),
+                Err(error) => assert!(error.is_out_of_space(), "{error}"),
+            }
+        }
+        for name in &names {
+            replica.propose(delete(name), None).await.unwrap().into_object().unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        counts.push(names.len());
+    }
+    // The objects take up to half of the disk, beside the reserve and the margin.
+    assert!(counts.iter().all(|count| (24..40).contains(count)), "{counts:?}");
+    replica.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lack_of_file_descriptors_is_waited_out() {
     let (disk, replica) = on_small_disk().await;
     disk.limit(4 << 20);
