@@ -1,48 +1,41 @@
 //! Finds out whether the failure of one disk would destroy both a volume and the repository with its backups. It follows
-//! partitions and stacked block devices, such as those of LVM and LUKS, and knows the subvolumes of Btrfs and the datasets
-//! of ZFS. It cannot see through a hypervisor.
+//! partitions, stacked block devices such as those of LVM and LUKS, and the devices of Btrfs. Of ZFS it knows only the
+//! pool, and it cannot see through a hypervisor.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use litek8s_daemon::mounts;
+use litek8s_volume::mount_table::{Mount, share_space};
 use rustix::fs::{major, minor};
 
 use crate::disk::entries;
 
 /// False if that cannot be told.
 pub(super) fn share_a_disk(first: &Path, second: &Path) -> bool {
-    let table = std::fs::read("/proc/self/mounts").unwrap_or_default();
-    let [firsts, seconds] = [first, second].map(|path| holders(path, &String::from_utf8_lossy(&table)));
-    firsts.iter().any(|holder| seconds.contains(holder))
+    let [firsts, seconds] = [first, second].map(|path| disks_of(path).unwrap_or_default());
+    share_space(first, second) || firsts.iter().any(|disk| seconds.contains(disk))
 }
 
-/// Something whose failure destroys a path.
-#[derive(PartialEq)]
-enum Holder {
-    FileSystem(u64),
-    Disk(PathBuf),
-    Pool(String),
-}
-
-/// `table` is the mount table. Each subvolume and dataset has a device number of its own, which names no block device.
-fn holders(path: &Path, table: &str) -> Vec<Holder> {
-    let (Ok(found), Ok(path)) = (path.metadata(), path.canonicalize()) else { return Vec::new() };
-    let mounted =
-        table.lines().filter_map(|line| Some((line.split(' ').next()?, mounts::parse(line).next()?)));
-    let above = mounted.filter(|(_, (point, _))| path.starts_with(point));
-    let mut all = vec![Holder::FileSystem(found.dev())];
-    let mut device = found.dev();
-    match above.max_by_key(|(_, (point, _))| point.as_os_str().len()) {
-        Some((source, (_, "zfs"))) => {
-            all.extend(source.split('/').next().map(|it| Holder::Pool(it.to_owned())))
+/// The whole disks that hold a path.
+fn disks_of(path: &Path) -> Option<Vec<PathBuf>> {
+    let link = |device| PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
+    let devices = match Mount::of(path).ok().filter(|mount| mount.file_system == "btrfs") {
+        // Its files have the number of their subvolume, and the mount table names one of its devices.
+        Some(mount) => {
+            btrfs_devices(Path::new("/sys/fs/btrfs"), link(Path::new(&mount.source).metadata().ok()?.rdev()))
         }
-        Some((source, (_, "btrfs"))) => device = Path::new(source).metadata().map_or(device, |it| it.rdev()),
-        _ => {}
-    }
-    let disks = disks_below(Path::new(&format!("/sys/dev/block/{}:{}", major(device), minor(device))));
-    all.extend(disks.into_iter().map(Holder::Disk));
-    all
+        None => vec![link(path.metadata().ok()?.dev())],
+    };
+    Some(devices.iter().flat_map(|device| disks_below(device)).collect())
+}
+
+/// All devices of the Btrfs file system that has the device `one`, as links to their directories in sysfs.
+fn btrfs_devices(file_systems: &Path, one: PathBuf) -> Vec<PathBuf> {
+    let wanted = one.canonicalize().ok();
+    let all = entries(file_systems).unwrap_or_default().into_iter();
+    all.filter_map(|file_system| entries(file_system.join("devices")).ok())
+        .find(|devices| devices.iter().any(|device| device.canonicalize().ok() == wanted))
+        .unwrap_or_else(|| vec![one])
 }
 
 /// The whole disks that hold a block device, which is given by a link to its directory in sysfs.
@@ -77,17 +70,16 @@ mod tests {
         for (device, disk) in [("lvm", "sda"), ("sda/sda1", "sda"), ("sdb/sdb1", "sdb")] {
             assert_eq!(disks_below(&sys.join(device)), [sys.join(disk)]);
         }
+        for (file_system, device) in [("one", "luks"), ("one", "sdb/sdb1"), ("other", "sda/sda1")] {
+            let devices = sys.join("btrfs").join(file_system).join("devices");
+            fs::create_dir_all(&devices).unwrap();
+            symlink(sys.join(device), devices.join(device.replace('/', "-"))).unwrap();
+        }
+        let devices = btrfs_devices(&sys.join("btrfs"), sys.join("luks"));
+        let mut disks = Vec::from_iter(devices.iter().flat_map(|device| disks_below(device)));
+        disks.sort();
+        assert_eq!(disks, [sys.join("sda"), sys.join("sdb")]);
         assert!(share_a_disk(&sys.join("sda"), &sys.join("sdb")));
         assert!(!share_a_disk(&sys, Path::new("/proc")) && !share_a_disk(&sys, &sys.join("missing")));
-    }
-
-    #[test]
-    fn the_datasets_of_one_pool_share_its_disks() {
-        let share = |table: &str| {
-            let [firsts, seconds] = ["/proc", "/dev"].map(|path| holders(Path::new(path), table));
-            firsts.iter().any(|holder| seconds.contains(holder))
-        };
-        assert!(share("tank/data /proc zfs rw 0 0\ntank/backups /dev zfs rw 0 0\n"));
-        assert!(!share("tank /proc zfs rw 0 0\ntank / zfs rw 0 0\nusb/backups /dev zfs rw 0 0\n"));
     }
 }

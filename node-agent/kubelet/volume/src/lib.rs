@@ -17,6 +17,7 @@ pub mod host_path;
 pub mod local;
 pub mod mirror;
 pub mod mount;
+pub mod mount_table;
 pub mod quota;
 pub mod remove;
 pub mod sub_path;

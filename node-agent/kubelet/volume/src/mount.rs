@@ -3,7 +3,7 @@
 
 use std::ffi::CString;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
@@ -15,6 +15,7 @@ use rustix::mount::{
 use crate::directory;
 use crate::error::{Context, DiskError};
 use crate::fs_group::FsGroup;
+use crate::mount_table::Mount;
 use crate::walk::{open_child, open_directory, open_parent, proc_path};
 
 /// Whether something is mounted at `path`. It does not ask that file system, whose server may be away.
@@ -134,14 +135,11 @@ pub fn make_shared(path: &Path) -> Result<bool, DiskError> {
 }
 
 fn is_shared(path: &Path) -> io::Result<bool> {
-    let directory = open_directory(path)?;
-    let info = std::fs::read_to_string(format!("/proc/thread-self/fdinfo/{}", directory.as_raw_fd()))?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
-    let table = std::fs::read("/proc/thread-self/mountinfo")?;
-    // proc_pid_mountinfo(5): the ID, five more fields, and optional ones up to a hyphen.
-    Ok(String::from_utf8_lossy(&table).lines().filter(|line| line.split(' ').next() == id).any(|line| {
-        line.split(' ').skip(6).take_while(|field| *field != "-").any(|field| field.starts_with("shared:"))
-    }))
+    match Mount::of(path) {
+        // The table leaves out the mount that holds the root of a chroot.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        found => Ok(found?.is_shared),
+    }
 }
 
 fn mount_with(file_system: &str, path: &Path, flags: MountFlags, options: String) -> io::Result<()> {

@@ -34,12 +34,13 @@ pub fn measure(path: &Path) -> Result<Usage, DiskError> {
 #[derive(Default)]
 struct Counter {
     usage: Usage,
-    linked: HashSet<u64>,
+    /// Devices and inodes. Btrfs subvolumes below the root repeat each other's inode numbers.
+    linked: HashSet<(u64, u64)>,
 }
 
 impl Counter {
     fn add(&mut self, stat: &Stat) {
-        if is_directory(stat) || stat.st_nlink < 2 || self.linked.insert(stat.st_ino) {
+        if is_directory(stat) || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
             self.usage.bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * BLOCK;
             self.usage.inodes += 1;
         }
