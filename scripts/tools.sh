@@ -121,6 +121,7 @@ debian_packages() {
     if [ "$1" = vm ]; then
         have /usr/lib/cni/ipvlan || missing+=(containernetworking-plugins)
         have ipset || missing+=(ipset)
+        have mkfs.btrfs || missing+=(btrfs-progs)
         have mke2fs || missing+=(e2fsprogs)
         have /usr/libexec/virtiofsd || grep -qs '^1[12]\.' /etc/debian_version || missing+=(virtiofsd)
     fi

@@ -50,7 +50,8 @@ class Node(DevCluster):
         self.dev("kill", "node-1")
         # A new boot would start the agent again, so its helpers are ended by its own cleanup.
         state = f"/var/lib/litek8s-dev/{self.name}/node-1/agent"
-        self.dev("exec", "node-1", "--", self.binary, "agent", "--cleanup", "--state-dir", state)
+        cleanup = ["agent", "--cleanup", "--shutdown-grace-period=1s", "--state-dir", state]
+        self.dev("exec", "node-1", "--", self.binary, *cleanup)
         self.kubectl("delete", "node", "node-1")
 
     def replace_agent_by_kubelet(self) -> None:

@@ -77,8 +77,8 @@ pub struct Options {
     /// Serve /healthz, /readyz and /metrics on this address, over plain HTTP without authentication
     #[arg(long = "metrics-listen", visible_alias = "listen", value_name = "ADDRESS:PORT", value_parser = litek8s_daemon::serve::address)]
     pub listen: Option<SocketAddr>,
-    /// Remove the agent's configuration from the kernel, and exit. With --metrics-listen, keep
-    /// running and report ready once cleanup is complete
+    /// Stop the pods as at a shutdown, remove the agent's configuration from the kernel, and exit.
+    /// With --metrics-listen, keep running and report ready once cleanup is complete
     #[arg(long)]
     pub cleanup: bool,
 }

@@ -107,14 +107,17 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
 /// # Errors
 /// When an agent still runs on this node, or something could not be removed. Everything else is removed all the same,
 /// and the error names every failure.
-pub async fn cleanup(options: &Options) -> anyhow::Result<()> {
-    lock::exclusively(Box::pin(remove_all(options))).await
+pub async fn cleanup(options: &Options, components: &ComponentOptions) -> anyhow::Result<()> {
+    lock::exclusively(Box::pin(remove_all(options, components))).await
 }
 
-async fn remove_all(options: &Options) -> anyhow::Result<()> {
+async fn remove_all(options: &Options, components: &ComponentOptions) -> anyhow::Result<()> {
     // Without the capabilities, fail before anything is removed.
     Kernel::open(Netns::current()?).context(NEEDS_CAPABILITIES)?;
     let _lock = DirectoryLock::acquire_existing(&options.state_dir).await?;
+    if let Err(error) = litek8s_kubelet::stop_pods(&options.state_dir, &components.pods).await {
+        tracing::warn!(error = format!("{error:#}"), "failed to stop the pods gracefully, killing them");
+    }
     // Pods and their links go before the tables that confine them.
     component::report_all([
         StreamServer::cleanup(options).await,
@@ -141,7 +144,7 @@ pub(crate) async fn run_or_cleanup(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     if options.cleanup {
-        return cleanup_and_stay(&options, shutdown).await;
+        return cleanup_and_stay(&options, &components, shutdown).await;
     }
     let name = options.node_name()?;
     let source = options.source(&name)?;
@@ -243,12 +246,16 @@ async fn serve(
 
 /// Cleans up. With `--listen` the process then stays until `shutdown` and reports that it is ready, so the rollout of a
 /// DaemonSet completes when every node is clean.
-async fn cleanup_and_stay(options: &Options, shutdown: CancellationToken) -> anyhow::Result<()> {
+async fn cleanup_and_stay(
+    options: &Options,
+    components: &ComponentOptions,
+    shutdown: CancellationToken,
+) -> anyhow::Result<()> {
     let ready = Readiness::new("not everything is removed yet");
     let server =
         serve(options.listen, Metrics::default(), &ready, &shutdown, |client| scrapers::admits(client, &[]))
             .await?;
-    cleanup(options).await?;
+    cleanup(options, components).await?;
     ready.ready();
     if let Some(server) = server {
         tracing::info!("everything of the agent's is removed; staying until told to end");

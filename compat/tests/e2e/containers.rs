@@ -23,6 +23,8 @@ mod devices;
 mod eviction;
 #[path = "containers/failed_disk.rs"]
 mod failed_disk;
+#[path = "containers/fast_writers.rs"]
+mod fast_writers;
 #[path = "containers/floods.rs"]
 mod floods;
 #[path = "containers/full_disk.rs"]

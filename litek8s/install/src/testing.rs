@@ -25,6 +25,7 @@ pub(crate) fn command() -> Command {
             arg!(--"node-ip" <ADDRESS> ...),
             arg!(--"node-external-ip" <ADDRESS>),
             arg!(--runtime <RUNTIME>).default_value("auto"),
+            arg!(--"shutdown-grace-period-by-pod-priority" <STAGE> ...).value_delimiter(','),
             arg!(--"manage-firewall" <BOOL>).default_value("false"),
             arg!(--"manage-sysctls" <BOOL>).default_value("false"),
             arg!(--"open-port" <PORT> ...).value_delimiter(','),

@@ -14,7 +14,7 @@ use crate::installed::Installed;
 use crate::machine::Machine;
 use crate::options::Uninstall;
 use crate::plan::EMPTY_CONFIG;
-use crate::program::Program;
+use crate::program::{Parsed, Program};
 use crate::service::{CONFIG_DIR, KUBECONFIG_LINK, Role, SHARED_KUBECONFIG};
 use crate::systemd::State;
 use crate::{binary, network_manager, preflight, unit};
@@ -57,10 +57,16 @@ impl Uninstall {
             println!("stopping {}", service.role.unit());
             machine.run("systemctl", &["disable", "--quiet", "--now", &service.role.unit()])?;
         }
-        for state_dir in found.iter().filter_map(|(_, service)| service.state_dir.as_ref()) {
-            println!("removing the pods, and the node's links, addresses, routes and nftables tables");
-            let state_dir = format!("--state-dir={}", state_dir.display());
-            machine.run(binary::RUNNING, &["agent", "--cleanup", &state_dir]).context(
+        for (installed, service) in &found {
+            let Some(state_dir) = &service.state_dir else { continue };
+            println!(
+                "stopping the pods, and removing the node's links, addresses, routes and nftables tables"
+            );
+            let mut flags = vec![format!("--state-dir={}", state_dir.display())];
+            flags.extend(grace_flags(&program.parse(service.role, &installed.flags)?));
+            let words =
+                Vec::from_iter(["agent", "--cleanup"].into_iter().chain(flags.iter().map(String::as_str)));
+            machine.run(binary::RUNNING, &words).context(
                 "the services are stopped; run `litek8s uninstall` again after you have fixed this error",
             )?;
             LOG_DIRS.iter().for_each(|directory| machine.remove_if_empty(directory));
@@ -125,6 +131,14 @@ impl Uninstall {
         }
         Ok(())
     }
+}
+
+/// The flags that give pods as long to stop as the service would at a shutdown.
+fn grace_flags(parsed: &Parsed<'_>) -> Vec<String> {
+    let names =
+        ["", "-critical-pods", "-by-pod-priority"].map(|suffix| format!("shutdown-grace-period{suffix}"));
+    let given = names.iter().filter(|name| parsed.is_given(name));
+    given.map(|name| format!("--{name}={}", parsed.values(name).join(","))).collect()
 }
 
 /// What the user has written stays.

@@ -1,23 +1,29 @@
 //! Keeps the node alive when memory, disk or process IDs run out, and holds pods to their limits of local storage.
 //!
 //! Unused images and deleted volumes go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
+//! A disk can fill up between two of those, so [`guard`] stops the pods that are filling it, and has the first say.
 
 mod claims;
+mod disk;
+mod forecast;
+mod growth;
+mod guard;
 mod message;
 mod ranking;
+mod reports;
+mod reserve;
 mod storage;
+mod survey;
 mod thresholds;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
-use litek8s_client::{Condition, EventType, NodeStatusPart};
+use litek8s_client::{Condition, EventType};
 use litek8s_pod_worker::{Event, Failure, Kill};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -27,17 +33,18 @@ use crate::machine::{self, Supply};
 use crate::pod::{is_critical, name, uid};
 use crate::stats::{PodSample, Sample, Sampler};
 use crate::table::PodView;
-use claims::Shortage;
 pub(crate) use claims::check_not_stopped;
+use disk::Disk;
 use ranking::{Candidate, victim};
+use reports::Reports;
+pub(crate) use reserve::remove_reserve;
 pub(crate) use thresholds::Signal;
 pub use thresholds::Thresholds;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// While the disk is short of space and its use changes.
-const FILLING_INTERVAL: Duration = Duration::from_secs(2);
-/// The seconds in which the writer of a growing claim can close its files.
-const WRITER_GRACE_PERIOD: i64 = 10;
+/// While the guard of a short disk is at work.
+const SETTLING_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_SIGNALS: [Signal; 2] = [Signal::Disk, Signal::Inodes];
 /// How long a pressure condition lasts after its threshold was last crossed, so that it does not flap.
 const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 /// How long an evicted pod may take to end before the next is chosen.
@@ -98,18 +105,34 @@ pub(crate) struct Eviction {
 impl Eviction {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
+        let reports = Reports::default();
+        tokio::join!(guard::run(&self.host, &self.thresholds, &reports), self.check(&reports));
+    }
+
+    async fn check(&self, reports: &Reports) {
         let mut crossed_at: BTreeMap<Signal, Instant> = BTreeMap::new();
         let mut victims = BTreeSet::new();
         let mut over_limit = BTreeSet::new();
-        let mut shortage = None;
         loop {
             let mut interval = INTERVAL;
             let evicted = match self.measure().await {
                 Some((sample, mut crossed)) => {
-                    if self.limit_claims(&sample, &mut crossed, &mut shortage).await {
-                        interval = FILLING_INTERVAL;
+                    for signal in DISK_SIGNALS {
+                        let report = reports.of_node(signal);
+                        if let Some(at) = report.recurred_at {
+                            crossed_at.entry(signal).and_modify(|time| *time = at.max(*time)).or_insert(at);
+                        }
+                        let Some(index) = crossed.iter().position(|(other, _)| *other == signal) else {
+                            continue;
+                        };
+                        let shortage = report.shortage.filter(|_| report.is_settled);
+                        if shortage.is_none() {
+                            interval = SETTLING_INTERVAL;
+                        }
+                        if !would_eviction_help(&sample, shortage).await {
+                            crossed.remove(index);
+                        }
                     }
-                    self.report_claims(shortage.as_ref());
                     crossed_at.retain(|_, time| time.elapsed() < TRANSITION_PERIOD);
                     crossed_at.extend(crossed.iter().map(|(signal, _)| (*signal, Instant::now())));
                     let short = |signal| crossed_at.contains_key(&signal);
@@ -134,81 +157,13 @@ impl Eviction {
         if first.1.is_empty() {
             return Some(first);
         }
-        if first.1.iter().any(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes)) {
-            self.host.images.reclaim().await;
-            self.reclaim_trash().await;
+        for &(signal, _) in &first.1 {
+            if DISK_SIGNALS.contains(&signal) {
+                let (host, thresholds) = (self.host.clone(), self.thresholds.clone());
+                Disk { host, thresholds, folder: None, signal }.reclaim().await;
+            }
         }
         self.sample(Sampler::sample).await
-    }
-
-    /// Stops the writers of claims that grow on a short disk, and takes the disk out of `crossed` if other evictions would
-    /// not help. Returns whether the claims were measured.
-    async fn limit_claims(
-        &self,
-        sample: &Sample,
-        crossed: &mut Vec<(Signal, Supply)>,
-        shortage: &mut Option<Shortage>,
-    ) -> bool {
-        let of_disk =
-            crossed.iter().copied().find(|(signal, _)| matches!(signal, Signal::Disk | Signal::Inodes));
-        shortage.take_if(|known| of_disk.is_none_or(|(signal, _)| signal != known.signal));
-        let Some((signal, supply)) = of_disk else { return false };
-        let shortage = shortage
-            .get_or_insert_with(|| Shortage::new(signal, self.thresholds.minimum(signal, supply.capacity)));
-        // An eviction for memory waits for no walk.
-        let is_due = shortage.is_outdated(supply.available) && crossed[0].0 != Signal::Memory;
-        if is_due {
-            let usage =
-                tokio::time::timeout(EVICTION_TIMEOUT, claims::measure(self.host.clone(), signal)).await;
-            let grown = shortage.observe(supply.available, usage.ok().flatten().unwrap_or_default());
-            self.report_claims(Some(shortage));
-            let mut evictions = Vec::new();
-            for pod in &sample.pods {
-                let Some((_, claim)) = claims::written(&pod.view.pod, &grown) else { continue };
-                let message = format!(
-                    "The node was low on resource: {}. The claim {claim} kept growing. ",
-                    signal.resource()
-                );
-                self.host.metrics.pod_evicted(signal.name());
-                evictions.push(self.evict(&pod.view, message, true, WRITER_GRACE_PERIOD));
-            }
-            join_all(evictions).await;
-        }
-        if shortage.is_due_to_claims(0) {
-            let mut largest_pod = 0;
-            for pod in &sample.pods {
-                if !is_critical(&pod.view.pod) {
-                    largest_pod = largest_pod.max(usage(pod, signal).await.0);
-                }
-            }
-            crossed.retain(|(other, _)| *other != signal || !shortage.is_due_to_claims(largest_pod));
-        }
-        is_due
-    }
-
-    fn report_claims(&self, shortage: Option<&Shortage>) {
-        self.host.stopped_claims.send_replace(shortage.map(|it| it.stopped.clone()).unwrap_or_default());
-        let part =
-            NodeStatusPart { conditions: vec![claims::condition(shortage)], ..NodeStatusPart::default() };
-        self.host.client.node_status().set("volume-pressure", part);
-    }
-
-    /// Erases deleted volumes on the node's file system while that is below a threshold.
-    async fn reclaim_trash(&self) {
-        let (host, thresholds) = (self.host.clone(), self.thresholds.clone());
-        let reclaim = tokio::task::spawn_blocking(move || {
-            let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-            let is_low =
-                |signal, supply: Supply| supply.available < thresholds.minimum(signal, supply.capacity);
-            host.local_volumes.collect_garbage(host.local_volumes.expiry_time(), |folder| {
-                device(folder) == device(&host.state_dir)
-                    && machine::file_system(folder).is_ok_and(|disk| {
-                        is_low(Signal::Disk, disk.bytes) || is_low(Signal::Inodes, disk.inodes)
-                    })
-            })
-        });
-        // The disk of another folder may hang.
-        drop(tokio::time::timeout(EVICTION_TIMEOUT, reclaim).await);
     }
 
     async fn sample(
@@ -252,7 +207,7 @@ impl Eviction {
         let message = message::low_on((signal, supply), &self.thresholds, &view.pod, &containers);
         victims.insert(uid(&view.pod).to_owned());
         self.host.metrics.pod_evicted(signal.name());
-        self.evict(view, message, true, 0).await;
+        self.evict(view, message, true).await;
         true
     }
 
@@ -281,26 +236,43 @@ impl Eviction {
             if let Some((signal, message)) = storage::measure(&view).await.excess(&view.pod) {
                 victims.insert(uid(&view.pod).to_owned());
                 self.host.metrics.pod_evicted(signal);
-                self.evict(&view, message, false, 0).await;
+                self.evict(&view, message, false).await;
                 evicted = true;
             }
         }
         evicted
     }
 
-    async fn evict(&self, view: &PodView, message: String, disruption: bool, grace_period: i64) {
-        tracing::info!(pod = name(&view.pod), message, "evicting pod");
-        let kill = Kill {
-            failure: Failure::new("Evicted", message),
-            max_grace_period: Some(grace_period),
-            disruption,
-        };
-        // A worker that has ended needs no eviction.
-        let _ = view.events.send(Event::Kill(kill));
+    async fn evict(&self, view: &PodView, message: String, disruption: bool) {
+        request_eviction(view, message, disruption, 0);
         let mut table = self.host.table.subscribe();
         let ended = table.wait_for(|pods| pods.get(uid(&view.pod)).is_none_or(|now| now.progress.finished));
         drop(tokio::time::timeout(EVICTION_TIMEOUT, ended).await);
     }
+}
+
+fn request_eviction(view: &PodView, message: String, disruption: bool, grace_period: i64) {
+    tracing::info!(pod = name(&view.pod), message, "evicting pod");
+    let kill =
+        Kill { failure: Failure::new("Evicted", message), max_grace_period: Some(grace_period), disruption };
+    // A worker that has ended needs no eviction.
+    let _ = view.events.send(Event::Kill(kill));
+}
+
+/// Whether to evict pods from a short disk: not before its guard has found a lasting `shortage`, and not if claims have
+/// the missing space.
+async fn would_eviction_help(sample: &Sample, shortage: Option<claims::Shortage>) -> bool {
+    let Some(shortage) = shortage else { return false };
+    if !shortage.is_due_to_claims(0) {
+        return true;
+    }
+    let mut largest_pod = 0;
+    for pod in &sample.pods {
+        if !is_critical(&pod.view.pod) {
+            largest_pod = largest_pod.max(usage(pod, shortage.signal).await.0);
+        }
+    }
+    !shortage.is_due_to_claims(largest_pod)
 }
 
 /// What a pod uses of a signal's resource. If that can be requested, also what each container uses, by name.

@@ -70,7 +70,7 @@ pub struct Images {
 impl Images {
     /// Opens the store under the node's state directory.
     pub fn open(state_dir: &Path, client: Client, args: &ImageArgs) -> Result<Self, StoreError> {
-        let store = Store::open(&store_dir(state_dir), Limits::default())?;
+        let store = open_store(state_dir)?;
         Ok(Self {
             store,
             client,
@@ -191,6 +191,10 @@ impl Images {
             }
         }
     }
+}
+
+pub(crate) fn open_store(state_dir: &Path) -> Result<Store, StoreError> {
+    Store::open(&store_dir(state_dir), Limits::default())
 }
 
 fn store_dir(state_dir: &Path) -> PathBuf {

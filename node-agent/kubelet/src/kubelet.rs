@@ -307,8 +307,8 @@ impl Kubelet {
     }
 }
 
-/// Ends all pods of a node whose agent is stopped, and removes their mounts, cgroups, files and logs. Images and the
-/// data of persistent volumes stay. Blocks.
+/// Kills what [`stop_pods`](crate::stop_pods) has left of the pods of a node whose agent is stopped, and removes their
+/// mounts, cgroups, files and logs. Images and the data of persistent volumes stay. Blocks.
 ///
 /// # Errors
 /// When something could not be removed.
@@ -322,6 +322,7 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     }
     disk::absent(litek8s_devices::remove_checkpoint(&state_dir))?;
     disk_health::remove_file(&state_dir)?;
+    crate::eviction::remove_reserve(&state_dir)?;
     crate::backup::cleanup(&state_dir);
     let pods = state_dir.join(PODS);
     for directory in checkpoint::pod_dirs(&pods)? {

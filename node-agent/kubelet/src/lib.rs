@@ -62,4 +62,4 @@ pub use litek8s_runtime::fd_store;
 pub use litek8s_runtime::main_process::is_main_process;
 pub use network::PodNetwork;
 pub use options::{Options, RuntimeOption};
-pub use shutdown::SHUTDOWN_TIMEOUT;
+pub use shutdown::{SHUTDOWN_TIMEOUT, stop_pods};

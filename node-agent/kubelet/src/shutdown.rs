@@ -2,6 +2,8 @@
 //! their priority, and storage drivers after they have unmounted their volumes.
 //! The pods stay bound to the node, and run again after the next boot.
 
+mod without_agent;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::host::Host;
 use crate::machine::signed;
 use crate::pod::{pod_spec, priority, uid};
+pub use without_agent::stop_pods;
 
 /// The time for SIGKILL after a grace period.
 const KILL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,6 +38,12 @@ type Stages = BTreeMap<i32, Duration>;
 pub(crate) fn time_limit(stages: &Stages) -> Duration {
     let periods = stages.values().chain([&MIN_STORAGE_GRACE_PERIOD]);
     periods.map(|period| *period + KILL_TIMEOUT).sum::<Duration>() + UNMOUNT_TIMEOUT
+}
+
+/// The grace period of storage drivers, which stop last in a shutdown that has `begun`.
+fn storage_grace_period(stages: &Stages, begun: Instant) -> Duration {
+    let left = time_limit(stages).saturating_sub(begun.elapsed() + KILL_TIMEOUT);
+    left.min(stages.values().copied().fold(MIN_STORAGE_GRACE_PERIOD, Duration::max))
 }
 
 /// The pods that stop together.
@@ -96,9 +105,8 @@ pub(crate) async fn run(
         if !csi_pods.is_empty() && timeout(UNMOUNT_TIMEOUT, unmount_volumes(host)).await.is_err() {
             tracing::warn!("failed to unmount all CSI volumes before the shutdown, continuing");
         }
-        let left = time_limit(&stages).saturating_sub(begun.elapsed() + KILL_TIMEOUT);
-        let longest = stages.values().copied().fold(MIN_STORAGE_GRACE_PERIOD, Duration::max);
-        stop_containers(host, |pod| group_of(pod) == Group::Storage, left.min(longest)).await;
+        stop_containers(host, |pod| group_of(pod) == Group::Storage, storage_grace_period(&stages, begun))
+            .await;
     };
     tokio::join!(count, stop);
 }

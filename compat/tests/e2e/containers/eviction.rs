@@ -183,16 +183,18 @@ fn all_are_evicted_in_order(
 
 /// Moves the agent's state directory to a tmpfs with these options, and returns its path.
 pub(super) async fn mount_disk(cluster: &Cluster, options: &str) -> Result<String> {
+    mount_disk_with(cluster, &format!("mount -t tmpfs -o {options},mode=700 disk /run/disk")).await
+}
+
+/// The same for the file system that a command mounts at `/run/disk`.
+pub(super) async fn mount_disk_with(cluster: &Cluster, mount: &str) -> Result<String> {
     let state = cluster.lab.state_dir(&NODE).display().to_string();
     cluster.lab.kill(Role::Agent, &NODE)?;
     // The processes that outlive an agent would listen at sockets that the new file system hides.
     on_node(cluster, &format!("{} agent --cleanup --state-dir {state}", cluster.lab.program().display()))?;
     on_node(
         cluster,
-        &format!(
-            "mkdir /run/disk && mount -t tmpfs -o {options},mode=700 disk /run/disk \
-             && cp -a {state}/. /run/disk && mount --bind /run/disk {state}"
-        ),
+        &format!("mkdir /run/disk && {mount} && cp -a {state}/. /run/disk && mount --bind /run/disk {state}"),
     )?;
     cluster.lab.revive().await?;
     Ok(state)
@@ -244,7 +246,7 @@ pub(super) fn start(cluster: &Cluster, pods: &[Value]) -> Result<()> {
 }
 
 /// The free bytes of the file system at a path of the node.
-fn available(cluster: &Cluster, path: &str) -> Result<u64> {
+pub(super) fn available(cluster: &Cluster, path: &str) -> Result<u64> {
     Ok(on_node(cluster, &format!("echo $(($(stat -f -c '%a * %S' {path})))"))?.trim().parse()?)
 }
 

@@ -234,9 +234,10 @@ mod long {
         start(&cluster, "db", "precious")?;
         start(&cluster, "films", "few")?;
         let uid = cluster.pod("db-0").get("{.metadata.uid}")?;
-        cluster
-            .pod("films-0")
-            .shell("fallocate -l $(($(stat -fc '%a * %S' /data) - 8000000)) /data/1.film")?;
+        // It crosses the threshold of 10 MiB slowly, because a fast writer would be stopped there.
+        let leave =
+            |bytes| format!("fallocate -l $(($(stat -fc '%a * %S' /data) - {bytes})) /data/{bytes}.film");
+        cluster.pod("films-0").shell(&format!("{}; sleep 5; {}", leave(12_000_000), leave(8_000_000)))?;
         advice(&cluster, "ClaimsFillDisk")?;
         ensure!(doctor(&cluster)?.contains("the PVC default/data-films-0 uses"));
         cluster.pod("films-0").shell("fallocate -l 2000000 /data/2.film")?;

@@ -1,4 +1,5 @@
-//! The shutdown of a machine with configured grace periods. A script stands in for `systemctl`, and a socket for systemd.
+//! The shutdown of a machine with configured grace periods, and `agent --cleanup`.
+//! A script stands in for `systemctl`, and a socket for systemd.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
@@ -15,6 +16,46 @@ const CRITICAL_SECONDS: u32 = 10;
 #[tokio::test]
 async fn pods_get_the_configured_grace_period_and_no_more() -> Result<()> {
     shuts_down("shutdown", 10, 2).await
+}
+
+#[tokio::test]
+async fn a_cleanup_stops_pods_as_a_shutdown_does() -> Result<()> {
+    let cluster = Cluster::with_pods("cleanupstop", 1, Runtime::Auto, &["busybox"]).await?;
+    let container = |name: &str, on_signal: &str| {
+        let script = format!(
+            "trap '{on_signal}; echo {name} >>/out/stops; exit' TERM; touch /up; sleep infinity & wait"
+        );
+        json!({"name": name, "image": "localhost/busybox:debian", "command": ["sh", "-c", script],
+            "volumeMounts": [{"name": "out", "mountPath": "/out"}]})
+    };
+    let (mut database, mut sidecar) = (container("database", "sleep 1"), container("sidecar", "true"));
+    database["lifecycle"] = json!({"preStop": {"exec": {"command": ["sh", "-c", "echo hook >>/out/stops"]}}});
+    sidecar["restartPolicy"] = json!("Always");
+    let pods = [
+        ("database", json!({"containers": [database], "initContainers": [sidecar]})),
+        ("stubborn", json!({"containers": [container("stubborn", "sleep 40")]})),
+        (
+            "critical",
+            json!({"containers": [container("critical", "true")], "priorityClassName": "system-node-critical"}),
+        ),
+    ];
+    for (name, mut spec) in pods.clone() {
+        spec["terminationGracePeriodSeconds"] = json!(600);
+        spec["volumes"] =
+            json!([{"name": "out", "hostPath": {"path": "/var/log/out", "type": "DirectoryOrCreate"}}]);
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+        cluster.kubectl.apply(&pod.to_string())?;
+    }
+    pods.iter().try_for_each(|(name, _)| cluster.pod(name).await_output("ls /up", "/up\n"))?;
+
+    cluster.lab.kill(Role::Agent, &NODE)?;
+    let (program, state) = (cluster.program().display(), cluster.lab.state_dir(&NODE));
+    let cleanup =
+        format!("{program} agent --cleanup --shutdown-grace-period=10s --state-dir {}", state.display());
+    let stops = on_node(&cluster, &format!("{cleanup} >&2 && cat /var/log/out/stops"))?;
+    ensure!(stops == "hook\ndatabase\nsidecar\ncritical\n", "{stops:?}");
+    ensure!(!state.join("sandboxes").exists(), "a pod is left");
+    cluster.passed()
 }
 
 mod long {

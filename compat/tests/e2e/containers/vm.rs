@@ -1,6 +1,8 @@
-//! Pods on what only the virtual machine has: cgroup v2, NFS, ipvlan, and memory that nobody else uses. `scripts/vm.sh
-//! --clusters` runs these tests; anywhere else they fail before they have done anything.
+//! Pods on what only the virtual machine has: cgroup v2, NFS, ipvlan, a Btrfs that may be filled, and memory that nobody else uses.
+//! `scripts/vm.sh --clusters` runs these tests; anywhere else they fail before they have done anything.
 
+#[path = "vm/btrfs.rs"]
+mod btrfs;
 #[path = "vm/cgroups.rs"]
 mod cgroups;
 #[path = "vm/fencing.rs"]

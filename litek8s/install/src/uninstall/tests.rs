@@ -107,6 +107,15 @@ fn nothing_is_deleted_while_the_node_is_not_clean() {
 }
 
 #[test]
+fn pods_get_the_grace_periods_of_the_service() {
+    let grace = "--shutdown-grace-period-by-pod-priority=0=30s,1000=5m";
+    let fixture = server(grace, &[], &[]);
+    left(&fixture, false, false);
+    let cleanup = format!("{CLEANUP} --state-dir=/var/lib/litek8s/agent {grace}");
+    assert!(fixture.calls().contains(&cleanup), "{:?}", fixture.calls());
+}
+
+#[test]
 fn a_mount_is_spared_when_a_link_leads_to_the_directory() {
     let (disk, share) = ("/real/node/disk/file", "/real/node/storage/pvc-1/nfs/file");
     let fixture = server("--node-dir /srv/node", &[], &[disk, share, "/real/node/node.key"]);

@@ -1,5 +1,6 @@
-//! Removes a node's CSI mounts without their drivers, which have ended with all other pods. No data is deleted.
+//! Removes a node's CSI mounts without calling their drivers, for a node whose agent has exited. No data is deleted.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,12 @@ use crate::{disk, volume_data};
 pub fn has_volumes(state_dir: &Path) -> bool {
     let (records, damaged) = Store::new(state_dir).load();
     !records.is_empty() || !damaged.is_empty()
+}
+
+/// The UIDs of the pods for which a volume may be mounted. Blocks.
+pub fn pods_with_volumes(state_dir: &Path) -> BTreeSet<String> {
+    let (records, _) = Store::new(state_dir).load();
+    records.into_iter().flat_map(|record| record.mounts).filter_map(|(_, mount)| mount.pod_uid).collect()
 }
 
 /// The kubelet's root directory in which the recorded volumes may be mounted. Blocks.

@@ -30,7 +30,7 @@ mod table;
 mod volume_data;
 mod worker;
 
-pub use cleanup::{cleanup, has_volumes, root_of_volumes};
+pub use cleanup::{cleanup, has_volumes, pods_with_volumes, root_of_volumes};
 pub use error::Error;
 pub use pod_volumes::{Manager, Mounted};
 pub use stats::{Usage, VolumeStats};

@@ -43,7 +43,7 @@ pub use cgroup::{DeviceIo, MachineLimits, UsageDetails};
 pub use container_config::{ContainerConfig, Device};
 pub use error::{RuntimeError, StartError, Unavailable};
 pub use logs::Rotation;
-pub use runtime::{Choice, Config, Runtime, cleanup, handler_program};
+pub use runtime::{Choice, Config, Runtime, cleanup, handler_program, running_sandboxes};
 pub use sandbox::{Freeze, Io, Lease, Sandbox, StartedWith, TerminalSize};
 pub use sandbox_config::SandboxConfig;
 pub use spec::{

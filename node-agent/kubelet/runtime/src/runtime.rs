@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-pub use cleanup::cleanup;
+pub use cleanup::{cleanup, running_sandboxes};
 pub use handlers::handler_program;
 pub(crate) use node::{Node, lock};
 

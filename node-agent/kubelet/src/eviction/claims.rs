@@ -2,10 +2,11 @@
 //! other applications and the pod that could delete files. So only the writers of a claim that goes on growing are stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use kube::ResourceExt;
 use litek8s_client::Condition;
@@ -14,66 +15,36 @@ use litek8s_podspec::claim_name;
 use litek8s_podspec::local_path::inventory::{VOLUME_PRESSURE, claim_of};
 
 use super::Signal;
+use super::forecast::step;
 use crate::host::Host;
 use crate::pod::{is_critical, is_written, name, namespace, pod_spec};
+use crate::table::PodView;
 use crate::volumes::{VolumeError, used_volumes};
 
-/// A claim may grow by the eviction threshold divided by this.
-const GROWTH_DIVISOR: u64 = 20;
 /// A pod is worth evicting if that frees the threshold divided by this.
 const EVICTION_DIVISOR: u64 = 4;
 /// How many of the largest claims the condition names.
 const MAX_NAMED: usize = 3;
+/// How long a listing waits for a pod that is fetching its objects.
+const LISTING_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Bytes or inodes, by `NAMESPACE/NAME`.
-type Usage = BTreeMap<String, u64>;
+/// The directories of each claim, by `NAMESPACE/NAME`.
+pub(super) type Directories = BTreeMap<String, Vec<PathBuf>>;
 
-/// The claims on the node's disk since it has crossed a threshold. Pure.
+/// The claims on a disk that is below a threshold. Pure.
+#[derive(Clone, PartialEq)]
 pub(super) struct Shortage {
+    /// `None` for the disk of the state directory.
+    pub(super) folder: Option<PathBuf>,
     pub(super) signal: Signal,
-    threshold: u64,
-    /// What the disk had left when the claims were last measured.
-    available: Option<u64>,
-    usage: Usage,
-    /// The least that each has used since its writers were last stopped.
-    baseline: Usage,
+    pub(super) threshold: u64,
+    /// Bytes or inodes, by `NAMESPACE/NAME`.
+    pub(super) usage: BTreeMap<String, u64>,
     /// Those whose writers were stopped.
     pub(super) stopped: BTreeSet<String>,
 }
 
 impl Shortage {
-    pub(super) fn new(signal: Signal, threshold: u64) -> Self {
-        Self {
-            signal,
-            threshold,
-            available: None,
-            usage: Usage::new(),
-            baseline: Usage::new(),
-            stopped: BTreeSet::new(),
-        }
-    }
-
-    /// Whether the disk has changed enough for another walk through all files.
-    pub(super) fn is_outdated(&self, available: u64) -> bool {
-        self.available.is_none_or(|before| before.abs_diff(available) > self.threshold / GROWTH_DIVISOR)
-    }
-
-    /// Takes a measurement, and returns the claims that have grown too much.
-    pub(super) fn observe(&mut self, available: u64, usage: Usage) -> BTreeSet<String> {
-        let mut grown = BTreeSet::new();
-        for (claim, &used) in &usage {
-            let baseline = self.baseline.entry(claim.clone()).or_insert(used);
-            if used.saturating_sub(*baseline) > self.threshold / GROWTH_DIVISOR {
-                grown.insert(claim.clone());
-                *baseline = used;
-            }
-            *baseline = used.min(*baseline);
-        }
-        self.stopped.extend(grown.iter().cloned());
-        (self.available, self.usage) = (Some(available), usage);
-        grown
-    }
-
     /// Whether the claims have the missing space, and no eviction helps. `largest_pod` is what one would free at most.
     pub(super) fn is_due_to_claims(&self, largest_pod: u64) -> bool {
         self.are_claims_large() && largest_pod < self.threshold / EVICTION_DIVISOR
@@ -87,10 +58,13 @@ impl Shortage {
         let amount = |count: u64| {
             if self.signal == Signal::Inodes { format!("{count} inodes") } else { describe_size(count) }
         };
-        let mut largest =
-            Vec::from_iter(self.usage.iter().filter(|(_, used)| **used > self.threshold / GROWTH_DIVISOR));
+        let mut largest = Vec::from_iter(self.usage.iter().filter(|(_, used)| **used > step(self.threshold)));
         largest.sort_by_key(|(_, used)| std::cmp::Reverse(**used));
-        let parts = [format!("its disk has less than {} free", amount(self.threshold))]
+        let disk = self
+            .folder
+            .as_ref()
+            .map_or_else(|| "its disk".to_owned(), |it| format!("the disk of {}", it.display()));
+        let parts = [format!("{disk} has less than {} free", amount(self.threshold))]
             .into_iter()
             .chain(
                 largest
@@ -107,9 +81,10 @@ impl Shortage {
     }
 }
 
-pub(super) fn condition(shortage: Option<&Shortage>) -> Condition {
-    match shortage.filter(|it| it.are_claims_large() || !it.stopped.is_empty()) {
-        Some(shortage) => Condition::new(VOLUME_PRESSURE, true, "ClaimsFillDisk", shortage.describe()),
+pub(super) fn condition<'a>(shortages: impl Iterator<Item = &'a Shortage>) -> Condition {
+    let of_claims = shortages.filter(|it| it.are_claims_large() || !it.stopped.is_empty());
+    match of_claims.map(Shortage::describe).reduce(|first, next| format!("{first}; {next}")) {
+        Some(message) => Condition::new(VOLUME_PRESSURE, true, "ClaimsFillDisk", message),
         None => Condition::new(
             VOLUME_PRESSURE,
             false,
@@ -119,17 +94,11 @@ pub(super) fn condition(shortage: Option<&Shortage>) -> Condition {
     }
 }
 
-/// Walks the local volumes on the node's file system.
-pub(super) async fn measure(host: Arc<Host>, signal: Signal) -> Option<Usage> {
-    let mut claims = BTreeMap::new();
-    for view in host.table.all() {
-        claims.extend(view.volumes.objects().persistent_volumes().await.values().filter_map(|volume| {
-            let spec = volume.spec.as_ref()?;
-            let claim = format!("{}/{}", namespace(&view.pod), spec.claim_ref.as_ref()?.name.as_ref()?);
-            Some((PathBuf::from(&spec.local.as_ref()?.path), claim))
-        }));
-    }
-    let walk = move || {
+/// Lists the local volumes on all disks of the node.
+pub(super) async fn directories(host: Arc<Host>) -> Directories {
+    let listings = Vec::from_iter(host.table.all().into_iter().map(directories_of));
+    let mut claims: BTreeMap<PathBuf, String> = join_all(listings).await.into_iter().flatten().collect();
+    let list = move || {
         // Without a pod, only its name says whose a directory is.
         let inventory = host.local_volumes.inventory(&host.context.node_name);
         for entry in inventory.entries.keys() {
@@ -137,17 +106,22 @@ pub(super) async fn measure(host: Arc<Host>, signal: Signal) -> Option<Usage> {
                 claims.entry(inventory.resolve(entry).into()).or_insert(claim);
             }
         }
-        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-        let mut usage = Usage::new();
-        for (path, claim) in claims.into_iter().filter(|(path, _)| device(path) == device(&host.state_dir)) {
-            if let Ok(used) = litek8s_volume::usage::measure(&path) {
-                *usage.entry(claim).or_default() +=
-                    if signal == Signal::Inodes { used.inodes } else { used.bytes };
-            }
+        let mut directories = Directories::new();
+        for (path, claim) in claims {
+            directories.entry(claim).or_default().push(path);
         }
-        usage
+        directories
     };
-    tokio::task::spawn_blocking(walk).await.ok()
+    tokio::task::spawn_blocking(list).await.unwrap_or_default()
+}
+
+async fn directories_of(view: Arc<PodView>) -> Vec<(PathBuf, String)> {
+    let volumes = tokio::time::timeout(LISTING_TIMEOUT, view.volumes.objects().persistent_volumes()).await;
+    Vec::from_iter(volumes.unwrap_or_default().values().filter_map(|volume| {
+        let spec = volume.spec.as_ref()?;
+        let claim = format!("{}/{}", namespace(&view.pod), spec.claim_ref.as_ref()?.name.as_ref()?);
+        Some((PathBuf::from(&spec.local.as_ref()?.path), claim))
+    }))
 }
 
 /// A volume by which a pod that may be evicted writes to one of `claims`, and that claim.
@@ -175,28 +149,26 @@ pub(crate) fn check_not_stopped(pod: &Pod, stopped: &BTreeSet<String>) -> Result
 mod tests {
     use super::*;
 
-    fn usage(photos: u64, downloads: u64) -> Usage {
-        [("n/photos".to_owned(), photos), ("n/downloads".to_owned(), downloads)].into()
+    fn shortage(photos: u64, downloads: u64) -> Shortage {
+        let usage = [("n/photos".to_owned(), photos), ("n/downloads".to_owned(), downloads)].into();
+        Shortage { folder: None, signal: Signal::Inodes, threshold: 2000, usage, stopped: BTreeSet::new() }
     }
 
     #[test]
-    fn the_claim_that_grows_is_stopped_and_not_the_largest() {
-        let mut shortage = Shortage::new(Signal::Disk, 2000);
-        assert!(shortage.observe(1900, usage(90_000, 500)).is_empty());
-        assert!(!shortage.is_outdated(1850) && shortage.is_outdated(1750));
-        assert!(shortage.observe(1750, usage(90_070, 580)).is_empty());
-        assert_eq!(Vec::from_iter(shortage.observe(1600, usage(90_070, 660))), ["n/downloads"]);
-        // The pod that deletes files goes on.
-        assert!(shortage.observe(1750, usage(90_070, 650)).is_empty());
-        assert!(condition(Some(&shortage)).message.contains("the pods of n/downloads are stopped"));
+    fn the_condition_names_the_disk_and_the_claims() {
+        let stopped = ["n/downloads".to_owned()].into();
+        let other = Shortage { folder: Some("/srv".into()), stopped, ..shortage(10, 500) };
+        assert_eq!(
+            condition([shortage(10, 500), other].iter()).message,
+            "the disk of /srv has less than 2000 inodes free; the PVC n/downloads uses 500 inodes; the pods of \
+             n/downloads are stopped, because it kept growing"
+        );
     }
 
     #[test]
     fn claims_are_not_blamed_for_the_files_of_pods_or_of_the_host() {
-        let mut shortage = Shortage::new(Signal::Disk, 2000);
-        shortage.observe(1900, usage(10, 500));
-        assert!(!shortage.is_due_to_claims(0) && condition(Some(&shortage)) == condition(None));
-        shortage.observe(1900, usage(9000, 500));
-        assert!(shortage.is_due_to_claims(10) && !shortage.is_due_to_claims(900));
+        let (small, large) = (shortage(10, 500), shortage(9000, 500));
+        assert!(!small.is_due_to_claims(0) && condition([small].iter()) == condition([].iter()));
+        assert!(large.is_due_to_claims(10) && !large.is_due_to_claims(900));
     }
 }

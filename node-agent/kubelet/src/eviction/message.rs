@@ -15,6 +15,30 @@ pub(super) fn quantity(resource: &str, amount: u64) -> String {
     amounts.to_list().remove(resource).map_or_else(|| "0".to_owned(), |quantity| quantity.0)
 }
 
+fn shortage((signal, supply): (Signal, Supply), thresholds: &Thresholds) -> String {
+    format!(
+        "The node was low on resource: {}. Threshold quantity: {}, available: {}. ",
+        signal.resource(),
+        thresholds.quantity(signal, supply.capacity),
+        quantity(signal.resource(), supply.available)
+    )
+}
+
+/// The message for a pod that was filling a disk, through a claim or else through its ephemeral storage.
+pub(super) fn kept_growing(level: (Signal, Supply), thresholds: &Thresholds, claim: Option<&str>) -> String {
+    let shortage = shortage(level, thresholds);
+    match claim {
+        Some(claim) => {
+            format!(
+                "{shortage}The claim {claim} kept growing, and was filling the disk. Its files are kept. "
+            )
+        }
+        None => format!(
+            "{shortage}The pod's emptyDir volumes or container file systems kept growing, and were filling the disk. "
+        ),
+    }
+}
+
 /// The message of an eviction for pressure. `usage` is that of the pod's containers, by name.
 pub(super) fn low_on(
     (signal, supply): (Signal, Supply),
@@ -22,12 +46,7 @@ pub(super) fn low_on(
     pod: &Pod,
     usage: &BTreeMap<String, u64>,
 ) -> String {
-    let resource = signal.resource();
-    let node = format!(
-        "The node was low on resource: {resource}. Threshold quantity: {}, available: {}. ",
-        thresholds.quantity(signal, supply.capacity),
-        quantity(resource, supply.available)
-    );
+    let (resource, node) = (signal.resource(), shortage((signal, supply), thresholds));
     let containers =
         pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
     let over_request = containers.filter_map(|container| {

@@ -13,8 +13,8 @@ const CRITICAL_SECONDS: u32 = 15;
 /// Zero counts as not set, because that is the default in a kubelet's file.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct GraceOptions {
-    /// The time that pods get to stop when the machine shuts down, such as 5m; 45 s by default. It
-    /// includes --shutdown-grace-period-critical-pods if that is set
+    /// The time that pods get to stop when the machine shuts down or at --cleanup, such as 5m; 45 s
+    /// by default. It includes --shutdown-grace-period-critical-pods if that is set
     #[arg(long, value_name = "DURATION", value_parser = seconds::<u32>)]
     shutdown_grace_period: Option<u32>,
     /// The time that critical pods get to stop after the other pods; 15 s by default

@@ -170,6 +170,8 @@ impl Operations {
             () = self.terminating.cancelled() => return refused(Failure::new(CREATE_ERROR, POD_ENDED)),
         }
         let _no_freeze = self.host.freezes.begin_start(&self.pod).await;
+        // The pod may be frozen because a disk is filling.
+        sandbox.thawed().await;
         let abandoned = async {
             self.terminating.cancelled().await;
             tokio::time::sleep(CONFIG_TIMEOUT).await;

@@ -115,7 +115,7 @@ async fn addresses_stay_over_a_restart_and_a_boot_without_a_server() -> Result<(
     on_node(
         &cluster,
         &format!(
-            "{} agent --cleanup --data-dir {}",
+            "{} agent --cleanup --shutdown-grace-period=1s --data-dir {}",
             cluster.program().display(),
             lab.state_dir(&NODE).display()
         ),

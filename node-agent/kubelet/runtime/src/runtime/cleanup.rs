@@ -1,16 +1,42 @@
-//! Removes everything that the runtime has made on a node.
+//! Finds the sandboxes that an agent has left running, and removes everything that the runtime has made on a node.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::{Config, Node};
 use crate::cgroup::Cgroup;
 use crate::channel::{Channel, is_readable};
 use crate::error::{Context, Result, RuntimeError};
 use crate::layout::{StateDir, names, remove_tree};
 use crate::protocol::ParentRequest;
-use crate::sandbox::remove_sandbox;
+use crate::sandbox::{Sandbox, remove_sandbox};
 
 const QUIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The sandboxes whose supervisors run, so that their containers can be stopped gracefully before [`cleanup`]. Unlike
+/// [`Runtime::open`](super::Runtime::open) it runs no test container, so it works on a full disk.
+///
+/// # Errors
+/// When the state directory cannot be read, or the supervisors' parent cannot be reached.
+pub async fn running_sandboxes(state_dir: &Path) -> Result<Vec<Sandbox>> {
+    let Ok(state) = state_dir.canonicalize().map(StateDir) else { return Ok(Vec::new()) };
+    let mut uids = if state.sandboxes().is_dir() { names(&state.sandboxes())? } else { Vec::new() };
+    uids.retain(|uid| Channel::connect(&state.sandbox(uid).socket()).is_ok_and(|channel| channel.is_some()));
+    if uids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let node = Arc::new(Node::open(Config::new(state_dir)).await?);
+    let adoptions = Vec::from_iter(uids.iter().map(|uid| Sandbox::adopt(&node, uid)));
+    let mut sandboxes = Vec::new();
+    for (adopted, uid) in futures::future::join_all(adoptions).await.into_iter().zip(&uids) {
+        match adopted {
+            Ok(sandbox) => sandboxes.extend(sandbox),
+            Err(error) => tracing::warn!(uid, %error, "failed to reach a pod, so it gets no grace period"),
+        }
+    }
+    Ok(sandboxes)
+}
 
 /// Kills all containers and supervisors of a state directory without a grace period, and removes their mounts, cgroups and
 /// files. Logs stay. Blocks. Call it in the agent's mount and cgroup namespaces, when no agent runs.

@@ -76,6 +76,13 @@ impl Sandbox {
         all.into_iter().map(|pid| pid.as_raw_pid().unsigned_abs()).collect()
     }
 
+    /// Sends `SIGKILL` to all its processes, so that frozen ones never run again. No container can start in it afterwards.
+    pub fn kill(&self) {
+        if !self.is_destroyed() {
+            self.0.cgroup.kill();
+        }
+    }
+
     /// Waits for the end of a [`Freeze`], if there is one.
     pub async fn thawed(&self) {
         drop(self.0.frozen.subscribe().wait_for(|frozen| !frozen).await);

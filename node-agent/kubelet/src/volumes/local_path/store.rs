@@ -283,7 +283,8 @@ impl Store {
             .collect()
     }
 
-    fn folders(&self) -> BTreeSet<PathBuf> {
+    /// The folders that hold volumes, or will.
+    pub(crate) fn folders(&self) -> BTreeSet<PathBuf> {
         let mut folders = self.used_folders();
         folders.extend([self.default_folder.clone(), self.folder.clone()]);
         folders

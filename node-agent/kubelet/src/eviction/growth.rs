@@ -1,0 +1,173 @@
+//! Decides from repeated measurements whose files are filling a disk. Pure. Size alone is no evidence, and nothing is
+//! stopped while the disk is above its threshold.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::Signal;
+use super::forecast::{fast_rate, per_second, step};
+
+/// How long a fast writer stays a suspect while the disk hardly changes.
+const MEMORY: Duration = Duration::from_secs(3);
+/// A suspect accounts for at least the disk's loss divided by this.
+const SHARE_DIVISOR: u64 = 4;
+/// On a short disk, a pod's own files may slowly grow by the threshold divided by this.
+const POD_DIVISOR: u64 = 4;
+
+/// Files that are measured together.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    /// The volume of the claim `NAMESPACE/NAME`.
+    Claim(String),
+    /// The ephemeral storage of the pod with this UID.
+    Pod(String),
+}
+
+impl Source {
+    pub(super) fn claim(&self) -> Option<&str> {
+        match self {
+            Self::Claim(claim) => Some(claim),
+            Self::Pod(_) => None,
+        }
+    }
+}
+
+/// One walk through a source's files.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Measurement {
+    pub(super) used: u64,
+    pub(super) finished: Instant,
+    /// What the disk had left before and after the walk.
+    pub(super) before: u64,
+    pub(super) after: u64,
+}
+
+struct Record {
+    last: Measurement,
+    /// When it was last seen to grow fast, and by how much it has done so without a break.
+    spurt: Option<(Instant, u64)>,
+    /// The least that it has used since the disk became short, or since its writers were stopped.
+    baseline: Option<u64>,
+}
+
+/// What is known of the sources on one disk.
+pub(super) struct Growth {
+    signal: Signal,
+    records: BTreeMap<Source, Record>,
+}
+
+impl Growth {
+    pub(super) fn new(signal: Signal) -> Self {
+        Self { signal, records: BTreeMap::new() }
+    }
+
+    /// Takes a measurement, and returns whether the source's writers have to be stopped.
+    pub(super) fn record(&mut self, source: &Source, new: Measurement, threshold: u64) -> bool {
+        let first = Record { last: new, spurt: None, baseline: None };
+        let record = self.records.entry(source.clone()).or_insert(first);
+        let (last, step) = (std::mem::replace(&mut record.last, new), step(threshold));
+        let (growth, loss) = (new.used.saturating_sub(last.used), last.after.saturating_sub(new.before));
+        if growth.max(loss) > step / 2 {
+            let is_fast = per_second(growth, new.finished.duration_since(last.finished))
+                >= fast_rate(self.signal)
+                && growth >= loss / SHARE_DIVISOR;
+            let so_far = record.spurt.map_or(0, |(_, amount)| amount);
+            record.spurt = is_fast.then_some((new.finished, so_far + growth));
+        }
+        record.spurt.take_if(|(at, _)| new.finished.duration_since(*at) > MEMORY);
+        if new.after >= threshold {
+            record.baseline = None;
+            return false;
+        }
+        let baseline = *record.baseline.insert(record.baseline.unwrap_or(new.used).min(new.used));
+        let allowance = match source {
+            Source::Claim(_) => step,
+            Source::Pod(_) => threshold / POD_DIVISOR,
+        };
+        let is_culprit =
+            new.used - baseline > allowance || record.spurt.is_some_and(|(_, amount)| amount > step);
+        if is_culprit {
+            (record.spurt, record.baseline) = (None, Some(new.used));
+        }
+        is_culprit
+    }
+
+    /// Whether the source was growing fast when it was last measured.
+    pub(super) fn is_suspect(&self, source: &Source, now: Instant) -> bool {
+        let spurt = self.records.get(source).and_then(|record| record.spurt);
+        spurt.is_some_and(|(at, _)| now.duration_since(at) <= MEMORY)
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&Source) -> bool) {
+        self.records.retain(|source, _| keep(source));
+    }
+
+    /// What each claim used when it was last measured.
+    pub(super) fn claims(&self) -> BTreeMap<String, u64> {
+        self.records
+            .iter()
+            .filter_map(|(source, it)| Some((source.claim()?.to_owned(), it.last.used)))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Plays rows of (milliseconds, free MiB, MiB of each source) with a threshold of 2000 MiB. Returns the row and the
+    /// number of each source that is stopped.
+    fn stopped<const N: usize>(kind: fn(String) -> Source, rows: &[(u64, u64, [u64; N])]) -> Vec<[usize; 2]> {
+        let (mut growth, start, mut all) = (Growth::new(Signal::Disk), Instant::now(), Vec::new());
+        for (row, &(millis, free, usage)) in rows.iter().enumerate() {
+            let (finished, free) = (start + Duration::from_millis(millis), free << 20);
+            for (number, used) in usage.into_iter().enumerate() {
+                let measurement = Measurement { used: used << 20, finished, before: free, after: free };
+                if growth.record(&kind(number.to_string()), measurement, 2000 << 20) {
+                    all.push([row, number]);
+                }
+            }
+        }
+        all
+    }
+
+    const KINDS: [fn(String) -> Source; 2] = [Source::Claim, Source::Pod];
+
+    #[test]
+    fn a_fast_writer_is_stopped_at_the_threshold_and_not_the_busy_database_beside_it() {
+        let rows = [(0, 4100, [90_000, 0]), (2000, 2040, [90_060, 2000]), (2050, 1990, [90_062, 2048])];
+        for kind in KINDS {
+            assert_eq!(stopped(kind, &rows), [[2, 1]]);
+            assert!(stopped(kind, &rows[..2]).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_writer_that_has_finished_is_not_blamed_for_what_fills_the_disk_next() {
+        for kind in KINDS {
+            let (first, second) = ((0, 4000, [0]), (1000, 2010, [1990]));
+            assert!(stopped(kind, &[first, second, (1100, 500, [1990])]).is_empty());
+            assert!(stopped(kind, &[first, second, (9000, 1995, [1990])]).is_empty());
+        }
+    }
+
+    #[test]
+    fn of_slow_writers_the_one_that_grows_is_stopped_and_not_the_largest() {
+        let rows = [
+            (0, 1900, [90_000, 500]),
+            (60_000, 1750, [90_070, 580]),
+            (120_000, 1670, [90_070, 660]),
+            // The pod that deletes files goes on.
+            (180_000, 1680, [90_070, 650]),
+        ];
+        assert_eq!(stopped(Source::Claim, &rows), [[2, 1]]);
+        assert!(stopped(Source::Pod, &rows).is_empty());
+        assert_eq!(stopped(Source::Pod, &[(0, 1900, [0]), (600_000, 1300, [600])]), [[1, 0]]);
+    }
+
+    #[test]
+    fn many_writers_with_small_shares_are_all_stopped() {
+        let rows = [(0, 1990, [0; 6]), (600, 1330, [110; 6])];
+        assert_eq!(stopped(Source::Claim, &rows).len(), 6);
+    }
+}

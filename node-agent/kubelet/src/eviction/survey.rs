@@ -1,0 +1,194 @@
+//! Measures the claims and pods on a disk that is filling, each in a task of its own, so that a volume with a million
+//! files delays no verdict on another. A source is measured again only after the disk has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use litek8s_volume::mount_table::share_space;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
+
+use super::disk::Disk;
+use super::forecast::{Outlook, step};
+use super::growth::{Growth, Measurement, Source};
+use super::{Signal, claims, storage};
+use crate::pod::{is_critical, uid};
+use crate::table::PodView;
+
+/// The least time between two walks of a source while the disk is above its threshold.
+const SPACING: Duration = Duration::from_millis(100);
+/// A walk that takes longer than this is too slow to wait for beside a fast writer.
+const SLOW_WALK: Duration = Duration::from_millis(100);
+
+/// The result of a task.
+pub(super) enum Finding {
+    Claims(claims::Directories),
+    /// `None` if the source is on another disk, or is gone.
+    Walk(Source, Option<Measurement>),
+}
+
+/// The last walk of a source.
+struct Walk {
+    started: Instant,
+    /// What the disk had left then.
+    available: u64,
+    is_running: bool,
+}
+
+pub(super) struct Survey {
+    disk: Disk,
+    table: watch::Receiver<BTreeMap<String, Arc<PodView>>>,
+    claims: claims::Directories,
+    is_listing: bool,
+    walks: BTreeMap<Source, Walk>,
+    /// The sources that were measured since the disk became short.
+    measured: BTreeSet<Source>,
+    tasks: JoinSet<Finding>,
+    pub(super) growth: Growth,
+}
+
+impl Survey {
+    pub(super) fn new(disk: Disk) -> Self {
+        let mut table = disk.host.table.subscribe();
+        table.mark_changed();
+        Self {
+            table,
+            claims: BTreeMap::new(),
+            is_listing: false,
+            walks: BTreeMap::new(),
+            measured: BTreeSet::new(),
+            tasks: JoinSet::new(),
+            growth: Growth::new(disk.signal),
+            disk,
+        }
+    }
+
+    /// Forgets all measurements, because the disk has room. A running walk cannot be cancelled.
+    pub(super) fn rest(&mut self) {
+        self.table.mark_changed();
+        self.walks.retain(|_, walk| walk.is_running);
+        self.measured.clear();
+        self.growth.retain(|_| false);
+    }
+
+    /// Starts the walks that are due.
+    pub(super) fn advance(&mut self, outlook: Outlook) {
+        if !self.is_listing && self.table.has_changed().unwrap_or(false) {
+            self.table.mark_unchanged();
+            self.is_listing = true;
+            let host = self.disk.host.clone();
+            self.tasks.spawn(async move { Finding::Claims(claims::directories(host).await) });
+        }
+        if !outlook.is_short() {
+            self.measured.clear();
+        }
+        let mut pods = if self.disk.folder.is_none() { self.disk.host.table.all() } else { Vec::new() };
+        pods.retain(|view| view.sandbox.is_some() && !view.progress.finished && !is_critical(&view.pod));
+        let pods = pods.into_iter().map(|view| (Source::Pod(uid(&view.pod).to_owned()), Files::Pod(view)));
+        let claims = self
+            .claims
+            .iter()
+            .map(|(claim, paths)| (Source::Claim(claim.clone()), Files::Claim(paths.clone())));
+        let sources: BTreeMap<Source, Files> = pods.chain(claims).collect();
+        self.walks.retain(|source, walk| walk.is_running || sources.contains_key(source));
+        self.measured.retain(|source| sources.contains_key(source));
+        self.growth.retain(|source| sources.contains_key(source));
+        for (source, files) in sources {
+            let is_due = self.walks.get(&source).is_none_or(|last| {
+                let has_changed = last.available.abs_diff(outlook.available) > step(outlook.threshold);
+                !last.is_running
+                    && match outlook.is_short() {
+                        true => has_changed || !self.measured.contains(&source),
+                        false => has_changed && last.started.elapsed() >= SPACING,
+                    }
+            });
+            if is_due {
+                let walk = Walk { started: Instant::now(), available: outlook.available, is_running: true };
+                self.walks.insert(source.clone(), walk);
+                let disk = self.disk.clone();
+                self.tasks.spawn(async move { Finding::Walk(source, files.measure(disk).await) });
+            }
+        }
+    }
+
+    /// Cancel-safe. `None` if no task runs.
+    pub(super) async fn next(&mut self) -> Option<Finding> {
+        self.tasks.join_next().await?.ok()
+    }
+
+    /// Returns the source that was measured, and whether its writers have to be stopped.
+    pub(super) fn take(&mut self, finding: Finding, outlook: Outlook) -> Option<(Source, bool)> {
+        let (source, measurement) = match finding {
+            Finding::Claims(claims) => {
+                (self.claims, self.is_listing) = (claims, false);
+                return None;
+            }
+            Finding::Walk(source, measurement) => (source, measurement),
+        };
+        if let Some(walk) = self.walks.get_mut(&source) {
+            walk.is_running = false;
+        }
+        if measurement.is_none_or(|it| it.after < outlook.threshold) {
+            self.measured.insert(source.clone());
+        }
+        if measurement.is_none() {
+            self.growth.retain(|other| *other != source);
+        }
+        let is_culprit = measurement.is_some_and(|it| self.growth.record(&source, it, outlook.threshold));
+        Some((source, is_culprit))
+    }
+
+    /// Whether every source was measured since the disk became short.
+    pub(super) fn is_complete(&self) -> bool {
+        !self.is_listing && self.walks.keys().all(|source| self.measured.contains(source))
+    }
+
+    /// The sources that were growing fast, and are being measured again.
+    pub(super) fn suspects(&self) -> Vec<Source> {
+        self.running(|source, _| self.growth.is_suspect(source, Instant::now()))
+    }
+
+    /// The sources whose walks cannot keep up with the disk.
+    pub(super) fn outpaced(&self, outlook: Outlook) -> Vec<Source> {
+        self.running(|_, walk| {
+            walk.started.elapsed() > SLOW_WALK
+                && walk.available.saturating_sub(outlook.available) > step(outlook.threshold)
+        })
+    }
+
+    fn running(&self, filter: impl Fn(&Source, &Walk) -> bool) -> Vec<Source> {
+        let walks = self.walks.iter().filter(|(source, walk)| walk.is_running && filter(source, walk));
+        walks.map(|(source, _)| source.clone()).collect()
+    }
+}
+
+/// Where the files of a [`Source`] are.
+enum Files {
+    Claim(Vec<PathBuf>),
+    Pod(Arc<PodView>),
+}
+
+impl Files {
+    async fn measure(self, disk: Disk) -> Option<Measurement> {
+        let before = disk.supply().await?.available;
+        let (bytes, inodes) = match self {
+            Self::Claim(paths) => {
+                let directory = disk.directory().to_owned();
+                let walk = move || {
+                    let own = paths.iter().filter(|path| share_space(path, &directory));
+                    let usage = own.filter_map(|path| litek8s_volume::usage::measure(path).ok());
+                    usage.map(|it| (it.bytes, it.inodes)).reduce(|sum, it| (sum.0 + it.0, sum.1 + it.1))
+                };
+                spawn_blocking(walk).await.ok()??
+            }
+            Self::Pod(view) => {
+                let total = storage::measure(&view).await.total();
+                (total.bytes, total.inodes)
+            }
+        };
+        let used = if disk.signal == Signal::Inodes { inodes } else { bytes };
+        Some(Measurement { used, before, after: disk.supply().await?.available, finished: Instant::now() })
+    }
+}
