@@ -117,6 +117,7 @@ ARROWS["litek8s"].add("notify")
 ARROWS["litek8s"].add("crds")
 ARROWS["litek8s"].add("cluster-file")
 ARROWS["cluster-file"] = {"cli", "client", "daemon", "kubeconfig", "storage"}
+ARROWS["cluster-file"] |= {"codec", "crds", "doctor", "inspect", "podspec"}
 # The crates that start backup jobs on nodes.
 ARROWS["apiserver"].add("backup")
 ARROWS["storage"] |= {"backup", "restic"}

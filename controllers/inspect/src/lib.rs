@@ -17,6 +17,8 @@ pub mod objects;
 mod path_kinds;
 mod paths;
 mod policy;
+#[cfg(clippy)]
+mod public_ports;
 mod quotation;
 mod released;
 pub mod request;
@@ -43,6 +45,8 @@ pub use network::Network;
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use path_kinds::{DirectPath, direct_paths};
 pub use policy::{ExplainPolicy, explain_policy};
+#[cfg(clippy)]
+pub use public_ports::{PublicPorts, is_public};
 #[doc(hidden)]
 pub use quotation::Quotation;
 pub use released::{diagnose_mesh, diagnose_vips};

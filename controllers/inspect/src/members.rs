@@ -26,7 +26,9 @@ pub(super) struct Server {
     pub(super) name: String,
     pub(super) role: String,
     live: bool,
-    raft_address: String,
+    pub(super) raft_address: String,
+    /// Where it serves the API.
+    pub(super) url: Option<String>,
     /// Whether its loss ends the quorum; `None` from an earlier release.
     pub(super) critical: Option<bool>,
     /// How it reaches each of the others.

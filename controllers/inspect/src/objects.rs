@@ -1,5 +1,8 @@
 //! How all checks and views read a name, a condition or the state of a pod. Pure.
 
+use std::net::IpAddr;
+
+use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, Event, Node, NodeCondition, Pod, PodCondition, Service, ServicePort,
@@ -27,6 +30,11 @@ pub fn title<K: Resource<DynamicType = ()>>(object: &K) -> String {
 /// A VipAddress as findings name it, with its node.
 pub fn placed_title(address: &VipPlacement) -> String {
     format!("{} on {}", title(address), address.spec.node)
+}
+
+/// The IP address of a VipAddress.
+pub fn vip_of(address: &VipPlacement) -> Option<IpAddr> {
+    address.spec.virtual_cidr.parse::<IpNet>().ok().map(|network| network.addr())
 }
 
 /// The Services that use a VIP, each as `namespace/name`.

@@ -72,6 +72,11 @@ impl Api {
         Ok(api)
     }
 
+    /// The administrator's client.
+    pub(crate) fn client(&self) -> Client {
+        self.client.clone()
+    }
+
     /// `Value::Null` if there is no such object.
     pub(crate) async fn get(&self, path: &str) -> Result<Value> {
         self.request(Method::GET, path, None).await

@@ -105,6 +105,12 @@ impl Run<'_> {
             plan.steps(&situation).iter().for_each(|step| outln!("  - {step}"));
         }
         plan.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
+        #[cfg(clippy)]
+        let changes = crate::upgrade_from_0_4::describe(&self.survey, &situation, &plan, api.as_ref()).await;
+        #[cfg(clippy)]
+        if !changes.is_empty() {
+            outln!("{changes}");
+        }
         let is_agreed = if plan.is_empty() {
             !self.options.consent.is_dry_run()
         } else {

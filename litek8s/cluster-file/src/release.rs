@@ -81,6 +81,11 @@ pub(crate) fn sha256(content: &[u8]) -> String {
     pki::hex(&Sha256::digest(content))
 }
 
+/// Whether the first version is older than the second.
+pub(crate) fn is_before(first: &str, second: &str) -> bool {
+    precedence(first) < precedence(second)
+}
+
 /// A pre-release such as `1.0.0-rc1` comes before its release.
 fn precedence(version: &str) -> (Vec<u64>, bool, &str) {
     let version = version.split('+').next().unwrap_or_default();
