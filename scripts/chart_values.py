@@ -44,7 +44,7 @@ def form(schema, path):
         part = properties[name]
     part = resolved(schema, part)
     if "enum" in part:
-        return " or ".join(f"`{value}`" for value in part["enum"])
+        return " or ".join(f"`{value if isinstance(value, str) else json.dumps(value)}`" for value in part["enum"])
     kind = part.get("type", "object")
     if kind == "integer":
         least, most = part.get("minimum"), part.get("maximum")

@@ -34,6 +34,16 @@ REFUSED = [
     ("image.digest=sha256:1", "/image/digest"),
     ("controllers.replica=2", "'replica' not allowed"),
 ]
+# Whether policies are enforced. A null removes a default, as `helm upgrade --reuse-values` from an older release does.
+ENFORCED = [
+    ("mesh.enabled=false", False),
+    ("mesh.enabled=true", True),
+    ("policy.enabled=true", True),
+    ("mesh.enabled=true,policy.enabled=false", False),
+    ("mesh.enabled=true,policy.enabled=false,defaultsVersion=null", True),
+    ("mesh.enabled=true,policy=null,defaultsVersion=null", True),
+    ("mesh.enabled=false,policy.enabled=false,defaultsVersion=null", False),
+]
 
 
 def helm(*arguments):
@@ -107,6 +117,10 @@ def problems(write):
         refused = template("--set", "image.repository=r", "--set", setting)
         if refused.returncode == 0 or message not in refused.stderr:
             yield f"--set {setting} should be refused with {message!r}:\n{refused.stderr}"
+    for setting, is_enforced in ENFORCED:
+        rendered = template("--set", "image.repository=r", "--set", setting)
+        if rendered.returncode or ("--policy=true" in rendered.stdout) != is_enforced:
+            yield f"--set {setting} should {'' if is_enforced else 'not '}enforce policies:\n{rendered.stderr}"
     yield from readme_values(write)
     documented = (ROOT / "docs/reference/metrics.md").read_text()
     for name in ("alerts.yaml", "dashboard.json"):

@@ -81,6 +81,12 @@ rules:
     resources: [services]
     resourceNames: [kubernetes]
     verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies/status]
+    verbs: [patch]
   # How others reach the node, in annotations and conditions.
   - apiGroups: [""]
     resources: [nodes, nodes/status]
@@ -111,6 +117,9 @@ rules:
       - vipguards.netwrangler.dev
       - vipnetworks.netwrangler.dev
       - viproutes.netwrangler.dev
+      - clusternetworkpolicies.policy.networking.k8s.io
+      - networkpolicystatuses.litek8s.dev
+      - nodepolicies.litek8s.dev
     verbs: [get, list, watch]
   - apiGroups: [""]
     resources: [events]
@@ -176,6 +185,45 @@ rules:
   - apiGroups: [netwrangler.dev]
     resources: [vipgateways/finalizers]
     verbs: [update]
+  # They read policies and what those select. They cannot change a policy.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list, watch]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [namespaces, nodes]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [kube-dns]
+    verbs: [list, watch]
+  - apiGroups: [litek8s.dev]
+    resources: [nodepolicies, networkpolicystatuses]
+    verbs: [list, watch, create, patch, delete]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies/status]
+    verbs: [patch]
+---
+# Source: litek8s/templates/controllers-rbac.yaml
+# Whoever may view a namespace sees where its policies are in force.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: vips-suite-litek8s-view
+  labels:
+    app.kubernetes.io/name: litek8s
+    app.kubernetes.io/instance: suite
+    app.kubernetes.io/component: controllers
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: litek8s-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - apiGroups: [litek8s.dev]
+    resources: [networkpolicystatuses]
+    verbs: [get, list, watch]
 ---
 # Source: litek8s/templates/agent-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -415,6 +463,7 @@ spec:
             - --agent-namespace=$(POD_NAMESPACE)
             - --node-name=$(NODE_NAME)
             - --node-ip=$(NODE_IP)
+            - --policy=true
             - --mesh=true
             - --wireguard-port=51820
             - --cni-config-dir=/run/litek8s-cni
@@ -576,6 +625,7 @@ spec:
             - --gateways=true
             - --mesh=true
             - --cluster-cidr=10.42.0.0/16,fd42::/56
+            - --policy=true
             - --no-definitions
             - --listen=[::]:9478
           env:
@@ -643,6 +693,10 @@ spec:
         apiVersions: ["*"]
         resources: [events]
         operations: [CREATE]
+      - apiGroups: [litek8s.dev]
+        apiVersions: ["*"]
+        resources: [nodepolicies/status]
+        operations: [UPDATE]
       - apiGroups: [""]
         apiVersions: ["*"]
         resources: [nodes, nodes/status]
@@ -670,6 +724,8 @@ spec:
         request.resource.resource != "events"
         || (has(object.reportingInstance) && object.reportingInstance == variables.node)
       messageExpression: '"the agent of node " + variables.node + " may write only its own Events"'
+    - expression: request.resource.resource != "nodepolicies" || oldObject.spec.node == variables.node
+      messageExpression: '"the agent of node " + variables.node + " may only acknowledge its own NodePolicies"'
     - expression: request.resource.resource != "nodes" || object.metadata.name == variables.node
       messageExpression: '"the agent of node " + variables.node + " may only write its own Node"'
     - expression: >-

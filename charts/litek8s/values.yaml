@@ -45,8 +45,9 @@ mesh:
   # The CNI configuration directory of the nodes' container runtime.
   cniConfigDir: /etc/cni/net.d
 policy:
-  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/how-to/network-policy.md). Do not enable it if another program enforces them.
-  enabled: false
+  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/how-to/network-policy.md). With auto, they are enforced if mesh.enabled is set.
+  # Set it to false if another program enforces them.
+  enabled: auto
   # Install the ClusterNetworkPolicy CRD unless it exists. With false, the cluster must already have it.
   clusterNetworkPolicyCrd: true
 
@@ -141,3 +142,6 @@ metrics:
 
 # Additional objects, rendered as templates.
 extraObjects: []
+
+# Do not set this. It is missing if `helm upgrade --reuse-values` has kept the defaults of 0.4.0 or earlier.
+defaultsVersion: 2

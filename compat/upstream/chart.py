@@ -54,7 +54,7 @@ def as_the_pod_network(release: Release) -> None:
     """As after `kubeadm init`: the mesh is installed and upgraded on one node, and then a second one joins."""
     release.cluster.add_nodes(1)
     notes = step(Release.install, release, "mesh.enabled=true")
-    expect("gets one controller" in notes, notes)
+    expect("gets one controller" in notes and "NetworkPolicies are enforced" in notes, notes)
     step(Release.upgrade, release)
     release.cluster.add_nodes(1)
     # The first upgrade adds the second controller, and the next one finds no free port for a third.
@@ -81,7 +81,7 @@ def one_node(release: Release) -> None:
 def three_nodes_in_a_mesh(release: Release) -> None:
     """All parts together, with kube-proxy's iptables mode."""
     release.cluster.add_nodes(3)
-    step(Release.install, release, "mesh.enabled=true", "policy.enabled=true")
+    step(Release.install, release, "mesh.enabled=true")
     for check in (checks.pod_network, checks.ingress, checks.egress, checks.gateway, checks.policy):
         step(check, release)
     step(checks.node_return, release, step(checks.node_death, release))

@@ -32,9 +32,14 @@ true
 {{- end -}}
 {{- end }}
 
-{{/* Not empty with policy.enabled. Older releases' values lack `policy`. */}}
+{{/*
+Not empty if policies are enforced. Older releases' values lack `policy`, or have false as their default, which therefore
+counts as auto.
+*/}}
 {{- define "litek8s.enforcesPolicy" -}}
-{{- if (.Values.policy).enabled -}}
+{{- $enabled := toString (.Values.policy).enabled -}}
+{{- $isRefused := and (eq $enabled "false") .Values.defaultsVersion -}}
+{{- if or (eq $enabled "true") (and .Values.mesh.enabled (not $isRefused)) -}}
 true
 {{- end -}}
 {{- end }}
@@ -45,7 +50,7 @@ true
 {{- if and (include "litek8s.enforcesPolicy" $root) $root.Values.crds.enabled -}}
 {{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" .name -}}
 {{- $owned := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $crd) $root.Release.Name -}}
-{{- $wanted := or (hasSuffix ".litek8s.dev" .name) (dig "clusterNetworkPolicyCrd" true $root.Values.policy) -}}
+{{- $wanted := or (hasSuffix ".litek8s.dev" .name) (dig "clusterNetworkPolicyCrd" true ($root.Values.policy | default dict)) -}}
 {{- if and $wanted (or $owned (not (or $crd (include "litek8s.hasBuiltInControllers" $root)))) -}}
 true
 {{- end -}}

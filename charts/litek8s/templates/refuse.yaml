@@ -12,7 +12,7 @@
 {{- fail "mesh.enabled: the API servers of this cluster run the mesh controller. Leave it off, or start them with --controllers=false and delete the Lease kube-system/netwrangler-controllers" }}
 {{- end }}
 {{- if and (include "litek8s.enforcesPolicy" .) (semverCompare "<1.31.0-0" .Capabilities.KubeVersion.Version) }}
-{{- fail "policy.enabled needs Kubernetes 1.31 or newer: agents select their part of the rules by a field of a custom resource" }}
+{{- fail "enforcing network policies needs Kubernetes 1.31 or newer. To do without, set policy.enabled=false, in an upgrade together with --reset-then-reuse-values" }}
 {{- end }}
 {{- if and .Values.gateways.enabled (eq (toString .Values.agent.listPods) "false") }}
 {{- fail "agent.listPods=false needs gateways.enabled=false: an agent finds a gateway's clients among its node's pods" }}

@@ -116,7 +116,8 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
     );
 
     // The mesh needs to patch Nodes and their status, and its controller admits MeshPeers.
-    helm.ok(&["upgrade", "suite", CHART, "-n", NAMESPACE, "--reuse-values", "--set", "mesh.enabled=true"])?;
+    let only_mesh = "mesh.enabled=true,policy.enabled=false";
+    helm.ok(&["upgrade", "suite", CHART, "-n", NAMESPACE, "--reuse-values", "--set", only_mesh])?;
     controllers.extend(expected(&["list,watch litek8s.dev/meshpeers", "patch litek8s.dev/meshpeers/status"]));
     let more = expected(&["patch /nodes", "patch /nodes/status"]);
     for (account, before) in [(AGENT, agent), (CONTROLLERS, controllers)] {

@@ -14,14 +14,15 @@ use crate::chart_permissions::{AGENT, CONTROLLERS, expected, rules, with_token};
 #[tokio::test]
 async fn the_chart_enforces_policies_with_few_rights_and_leaves_nothing() -> Result<()> {
     let files = tempfile::tempdir()?;
-    let values =
-        ["mesh.enabled=true,mesh.clusterCIDR={10.42.0.0/16},vip.enabled=false,gateways.enabled=false"];
+    let values = [
+        "mesh.enabled=true,mesh.clusterCIDR={10.42.0.0/16},vip.enabled=false,gateways.enabled=false,policy.enabled=false",
+    ];
     let (cluster, helm) = installed_with("policychart", 2, CHART, &values).await?;
     let kubectl = &cluster.kubectl;
     let upgrade =
         |values| helm.ok(&["upgrade", "suite", CHART, "-n", NAMESPACE, "--reuse-values", "--set", values]);
     let before = [rules(&cluster, AGENT)?, rules(&cluster, CONTROLLERS)?];
-    upgrade("policy.enabled=true")?;
+    upgrade("policy.enabled=auto")?;
     let definition = "get,list,watch apiextensions.k8s.io/customresourcedefinitions";
     let agent = expected(&["list,watch litek8s.dev/nodepolicies", "patch litek8s.dev/nodepolicies/status"]);
     let controllers = expected(&[
