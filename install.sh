@@ -43,8 +43,8 @@ fetch() { # NAME: copies a file of the source into the scratch directory
         if [ -t 2 ]; then progress=--progress-bar; else progress=--silent; fi
         curl --fail "$progress" --show-error --location --retry 3 --connect-timeout 30 --speed-time 60 \
             --proto "$protocols" --proto-redir "$protocols" --output "$scratch/$1" "$source/$1"
-    # wget follows redirects to http://, and BusyBox's does not check certificates, so it needs a sum or a key.
-    elif [ -n "$expected$signer" ] && command -v wget >/dev/null; then
+    # wget follows redirects to http://, and BusyBox's does not check certificates. The sum or the key makes up for that.
+    elif command -v wget >/dev/null; then
         wget -q -O "$scratch/$1" "$source/$1"
     else
         die "curl is needed to download: install it, or copy the files to this machine"
@@ -169,7 +169,7 @@ choose_checks() {
         case $source in http://* | https://*) keys=$release_key signer="the key of this release" ;; esac
     fi
     case $source:$expected$signer in
-    http://*:) die "over http:// the checksum could be forged too: set LITEK8S_SHA256 or LITEK8S_RELEASE_KEY, or use https://" ;;
+    http://*: | https://*:) die "this copy of the script has no key to verify a download with: set LITEK8S_SHA256 or LITEK8S_RELEASE_KEY" ;;
     esac
 }
 

@@ -4,6 +4,7 @@
 # TARGETS names the Rust targets to build besides this machine's; empty, it builds no other.
 # LITEK8S_BIN names binaries that were built elsewhere, separated by colons; then nothing is built.
 # RELEASE_IMAGE is the repository that the chart names as its image.
+# RELEASE_URL and RELEASE_PUBLIC_KEY are built into `litek8s cluster`: where the release will be, and the SSH key that will sign it.
 # RELEASE_TAG, if set, must be "v" and the version in Cargo.toml.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -12,6 +13,8 @@ export PATH="$PWD/.tools/bin:$PATH"
 . scripts/say.sh
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 [ "${RELEASE_TAG:-v$version}" = "v$version" ] || die "the tag is $RELEASE_TAG, but Cargo.toml has the version $version"
+[ -z "${RELEASE_URL:-}" ] || [[ ${RELEASE_PUBLIC_KEY:-} =~ ^(ssh|ecdsa|sk)-[^\ ]+\ AAAA ]] ||
+    die "RELEASE_URL needs RELEASE_PUBLIC_KEY, the public SSH key with which the release will be signed"
 
 all_targets=({x86_64,aarch64}-{unknown-linux-gnu,apple-darwin} x86_64-pc-windows-gnu)
 IFS=: read -ra binaries <<<"${LITEK8S_BIN:-}"

@@ -5,7 +5,8 @@
 #   publish.sh images    pushes both images and the chart, as GITHUB_ACTOR with the password in REGISTRY_TOKEN
 #   publish.sh files     creates the release of the tag with all files, as the holder of GH_TOKEN
 #
-# REGISTRY is the host of the container registry. GitHub sets GITHUB_SERVER_URL, GITHUB_REPOSITORY and GITHUB_REF_NAME.
+# REGISTRY is the host of the container registry, and RELEASE_PUBLIC_KEY the key that `make dist` has built into the command.
+# GitHub sets GITHUB_SERVER_URL, GITHUB_REPOSITORY and GITHUB_REF_NAME.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$PWD/.tools/bin:$PATH"
@@ -30,6 +31,9 @@ trap 'rm -rf "$scratch"' EXIT
 # Checks the files as install.sh will, so that nothing is published which it would refuse.
 verify() {
     grep -qsxF "release_url='$url'" "$dist/install.sh" || die "$dist is not signed for $url: run make sign with that RELEASE_URL"
+    require RELEASE_PUBLIC_KEY
+    grep -qxF "release_key='$(cut -d' ' -f1,2 <<<"$RELEASE_PUBLIC_KEY")'" "$dist/install.sh" ||
+        die "$dist is signed with another key than RELEASE_PUBLIC_KEY, so its command would refuse its own release"
     sed -n "s/^release_key='\(.*\)'$/release \1/p" "$dist/install.sh" >"$scratch/signers"
     ssh-keygen -Y verify -n litek8s-release -I release -f "$scratch/signers" -s "$dist/SHA256SUMS.sig" <"$dist/SHA256SUMS" ||
         die "$dist/SHA256SUMS is not signed by the key in install.sh: run make sign"

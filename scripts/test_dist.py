@@ -73,7 +73,7 @@ class Dist(unittest.TestCase):
         self.assertIn("Nothing was changed", self.install(LITEK8S_SOURCE=str(other)))
         self.assertIn("Nothing was changed", self.install(LITEK8S_SHA256="0" * 64))
 
-    def test_plain_http_needs_the_sum_or_a_key(self) -> None:
+    def test_a_download_needs_the_sum_or_a_key(self) -> None:
         signed, key = self.signed_copy()
         handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=str(signed))
         with http.server.HTTPServer(("127.0.0.1", 0), handler) as server:

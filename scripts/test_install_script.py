@@ -143,8 +143,11 @@ class InstallScript(unittest.TestCase):
         self.install(PATH=path, shell=SHELLS[2], LITEK8S_INSTALL_DIR=self.command.parent)
         self.assertIn("1.2.3 linux-", self.run_command())
         self.assertIn("ran: install server", self.install("server", PATH=path, shell=SHELLS[2]))
-        output = self.install(PATH=path, fails=True, file=ROOT / "install.sh", LITEK8S_SOURCE="https://127.0.0.1:1")
-        self.assertIn("curl is needed", output)
+
+    def test_a_script_without_a_key_downloads_nothing(self):
+        output = self.install(fails=True, file=ROOT / "install.sh", LITEK8S_SOURCE="https://127.0.0.1:1")
+        self.assertIn("set LITEK8S_SHA256 or LITEK8S_RELEASE_KEY", output)
+        self.assertNotIn("downloading", output)
 
     def test_a_role_goes_to_the_installer_and_needs_linux(self):
         self.assertIn(

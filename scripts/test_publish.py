@@ -61,6 +61,7 @@ class Publish(unittest.TestCase):
         cls.url = cls.variables["RELEASE_URL"]
         cls.package()
         cls.call("scripts/sign.sh", SIGNING_KEY=new_key(cls.home / "key"))
+        cls.variables["RELEASE_PUBLIC_KEY"] = (cls.home / "key.pub").read_text().strip()
         cls.output = cls.call("scripts/publish.sh", "images", REGISTRY_TOKEN=PASSWORD)
         cls.call("scripts/publish.sh", "files")
 
@@ -166,6 +167,8 @@ class Publish(unittest.TestCase):
             self.assertIn(
                 "is not signed for", self.call("scripts/publish.sh", step, GITHUB_REPOSITORY="a/b", fails=True)
             )
+            other_key = self.call("scripts/publish.sh", step, RELEASE_PUBLIC_KEY="ssh-ed25519 AAAA", fails=True)
+            self.assertIn("would refuse its own release", other_key)
         for file, message in [("install.ps1", "does not match its sums"), ("SHA256SUMS", "is not signed by")]:
             (changed / file).write_text((changed / file).read_text() + "\n")
             for step in ("images", "files"):

@@ -11,6 +11,8 @@ permissions:
 env:
   # GitHub's own registry, which accepts the workflow's token.
   REGISTRY: ghcr.io
+  # The public half of SIGNING_KEY. It is built into the command, which verifies downloaded releases with it.
+  RELEASE_PUBLIC_KEY: ${{ vars.RELEASE_PUBLIC_KEY }}
   # In a container, the checkout belongs to another user.
   GIT_CONFIG_COUNT: 1
   GIT_CONFIG_KEY_0: safe.directory

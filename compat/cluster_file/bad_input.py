@@ -27,6 +27,8 @@ def misspelt_key(owner: Owner) -> None:
     last = owner.file["machines"][-1]
     with edited(last, lables={}):
         owner.fails("apply", "--yes", naming=("lables", "labels"))
+    with edited(owner.file, release="https://127.0.0.1:1", releaseKey="misspelt.pub"):
+        owner.fails("apply", "--dry-run", naming=("releaseKey", "public SSH key", "Nothing was changed"))
     # The last machine's setting must be found wrong before the first machine is changed.
     with edited(last, settings={"max-pdos": 42}):
         owner.fails("apply", "--yes", naming=("max-pdos", last["name"]))

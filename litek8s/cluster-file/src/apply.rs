@@ -32,7 +32,7 @@ enum Outcome {
 
 pub(crate) async fn run(path: &Path, options: &Apply) -> Result<()> {
     let file = ClusterFile::read(path)?;
-    let release = Release::open(&file.release).await?;
+    let release = Release::open(&file.release, file.release_key.as_ref()).await.map_err(unchanged)?;
     let recovery = options.recovery_file.as_ref();
     let recovery =
         recovery.map(|path| Recovery::read(path, options.repository.as_deref(), &file)).transpose()?;

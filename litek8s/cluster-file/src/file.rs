@@ -14,6 +14,8 @@ use litek8s_daemon::yaml::{self, null_as_default};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::signature::ReleaseKey;
+
 pub(crate) const DEFAULT_PATH: &str = "litek8s-cluster.yaml";
 const MAX_MACHINES: usize = 100;
 const MAX_VALUE_BYTES: usize = 4096;
@@ -75,6 +77,7 @@ pub(crate) struct ClusterFile {
     pub(crate) name: String,
     /// An `https://` URL or a directory.
     pub(crate) release: String,
+    pub(crate) release_key: Option<ReleaseKey>,
     pub(crate) ssh_config: Option<PathBuf>,
     pub(crate) machines: Vec<Machine>,
 }
@@ -99,6 +102,7 @@ type WrittenSettings = BTreeMap<String, Value>;
 struct WrittenFile {
     name: String,
     release: String,
+    release_key: Option<String>,
     ssh_config: Option<PathBuf>,
     #[serde(default, deserialize_with = "null_as_default")]
     settings: BTreeMap<Role, Option<WrittenSettings>>,
@@ -150,8 +154,10 @@ impl ClusterFile {
             true => written.release,
             false => directory.join(written.release).display().to_string(),
         };
+        let release_key = written.release_key.map(|key| ReleaseKey::new(&key, directory));
+        let release_key = release_key.transpose().context("releaseKey")?;
         let ssh_config = written.ssh_config.map(|path| directory.join(path));
-        Ok(Self { name: written.name, release, ssh_config, machines })
+        Ok(Self { name: written.name, release, release_key, ssh_config, machines })
     }
 
     pub(crate) fn position(&self, name: &str) -> Option<usize> {

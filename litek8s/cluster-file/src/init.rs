@@ -44,6 +44,8 @@ name: litek8s
 # The release to install: its https:// URL, or a directory such as the one that `make dist` writes.
 # To upgrade, point this at a newer release and apply the file again.
 release: {release}
+# A download must be signed. If this command was not published with that release, name the publisher's key or its file.
+# releaseKey: release-key.pub
 
 # Settings for all machines of a role. The keys are the flags of `litek8s apiserver`, `agent` and `witness`.
 # settings:

@@ -25,6 +25,7 @@ mod recovery;
 mod release;
 mod remove;
 mod session;
+mod signature;
 mod ssh;
 mod state;
 mod steps;

@@ -1,4 +1,5 @@
-//! The release that the file names: its version, and a verified archive for each architecture.
+//! The release that the file names: its version, and a verified archive for each architecture. The checksums of a
+//! download count only with their publisher's signature.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -8,8 +9,15 @@ use std::process::Stdio;
 use anyhow::{Context, Result, bail, ensure};
 use litek8s_daemon::{outln, pki, text};
 use sha2::{Digest, Sha256};
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use crate::signature::{ReleaseKey, Signers};
 
 const SUMS: &str = "SHA256SUMS";
+const SIGNATURE: &str = "SHA256SUMS.sig";
+/// For each of those two files, which have a few kilobytes.
+const MAX_TEXT_BYTES: u64 = 1 << 20;
+const MAX_ARCHIVE_BYTES: u64 = 1_000_000_000;
 const ADVICE: &str = "set `release` to a release's https:// URL, or to the directory that `make dist` writes";
 
 #[derive(Debug)]
@@ -21,13 +29,28 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    pub(crate) async fn open(location: &str) -> Result<Self> {
+    /// A local directory is the owner's own, and needs no signature.
+    pub(crate) async fn open(location: &str, key: Option<&ReleaseKey>) -> Result<Self> {
         ensure!(
-            location.starts_with("https://") || !location.contains("://"),
+            location.starts_with("https://") || !is_url(location),
             "a download without https:// could be forged: {ADVICE}"
         );
-        let read = async { Self::parse(location, &text::decode(&fetch(location, SUMS).await?)?) };
-        read.await.with_context(|| format!("failed to read the release; {ADVICE}"))
+        let signers = is_url(location).then(|| Signers::choose(key)).transpose()?;
+        Self::read(location, signers.as_ref()).await
+    }
+
+    async fn read(location: &str, signers: Option<&Signers>) -> Result<Self> {
+        let unreadable = || format!("failed to read the release; {ADVICE}");
+        let sums = fetch(location, SUMS, MAX_TEXT_BYTES).await.with_context(unreadable)?;
+        if let Some(signers) = signers {
+            let signature = fetch(location, SIGNATURE, MAX_TEXT_BYTES).await.context(
+                "a release at a URL needs a signature. Sign it with `make sign`, or point `release` at a directory \
+                 with files that you trust",
+            )?;
+            signers.verify(&sums, &signature).await?;
+        }
+        let parse = || Self::parse(location, &text::decode(&sums)?);
+        parse().with_context(unreadable)
     }
 
     pub(crate) fn parse(location: &str, sums: &str) -> Result<Self> {
@@ -60,10 +83,10 @@ impl Release {
     /// Reads or downloads an archive, and verifies it.
     pub(crate) async fn archive(&self, architecture: &str) -> Result<Vec<u8>> {
         let name = self.archive_name(architecture);
-        if self.location.contains("://") {
+        if is_url(&self.location) {
             outln!("downloading {name}");
         }
-        let content = fetch(&self.location, &name).await?;
+        let content = fetch(&self.location, &name, MAX_ARCHIVE_BYTES).await?;
         ensure!(
             sha256(&content) == self.sum(architecture)?,
             "{name} does not match its checksum in {SUMS}: get the release again"
@@ -75,6 +98,10 @@ impl Release {
     pub(crate) fn compare(&self, installed: &str) -> Ordering {
         precedence(installed).cmp(&precedence(&self.version))
     }
+}
+
+fn is_url(location: &str) -> bool {
+    location.contains("://")
 }
 
 pub(crate) fn sha256(content: &[u8]) -> String {
@@ -93,21 +120,36 @@ fn precedence(version: &str) -> (Vec<u64>, bool, &str) {
     (numbers.split('.').filter_map(|it| it.parse().ok()).collect(), pre_release.is_empty(), pre_release)
 }
 
-/// Downloads use the user's curl, which all three systems have, and which knows their proxies and certificates.
-async fn fetch(location: &str, name: &str) -> Result<Vec<u8>> {
-    if !location.contains("://") {
-        let path: PathBuf = Path::new(location).join(name);
-        return tokio::fs::read(&path).await.with_context(|| path.display().to_string());
+async fn fetch(location: &str, name: &str, limit: u64) -> Result<Vec<u8>> {
+    if is_url(location) {
+        return download(&format!("{}/{name}", location.trim_end_matches('/')), limit)
+            .await
+            .with_context(|| format!("failed to download {name}"));
     }
+    let path: PathBuf = Path::new(location).join(name);
+    let read = async { read_at_most(tokio::fs::File::open(&path).await?, limit).await };
+    read.await.with_context(|| path.display().to_string())
+}
+
+/// Downloads use the user's curl, which all three systems have, and which knows their proxies and certificates.
+async fn download(url: &str, limit: u64) -> Result<Vec<u8>> {
     let options = "--fail --silent --show-error --location --globoff --proto =https --proto-redir =https \
-                   --connect-timeout 30 --speed-time 60 --max-filesize 1000000000 --url";
+                   --connect-timeout 30 --speed-time 60 --url";
     let mut curl = tokio::process::Command::new("curl");
-    curl.args(options.split(' ')).arg(format!("{}/{name}", location.trim_end_matches('/')));
-    let output = curl.stdin(Stdio::null()).kill_on_drop(true).output().await;
-    let output = output.context("failed to run curl, which downloads the release")?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "failed to download {name}: {}", error.trim());
-    Ok(output.stdout)
+    curl.args(options.split(' ')).arg(url).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut curl = curl.kill_on_drop(true).spawn().context("failed to run curl")?;
+    // Before version 8.4, curl's own limit applies only if the server announces the size.
+    let content = read_at_most(curl.stdout.take().context("curl has no output")?, limit).await?;
+    let output = curl.wait_with_output().await?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(content)
+}
+
+async fn read_at_most(source: impl AsyncRead + Unpin, limit: u64) -> Result<Vec<u8>> {
+    let (mut source, mut content) = (source.take(limit + 1), Vec::new());
+    source.read_to_end(&mut content).await?;
+    ensure!(source.limit() > 0, "it has more than {limit} bytes, so it is not a release's file");
+    Ok(content)
 }
 
 #[cfg(test)]
@@ -125,10 +167,43 @@ mod tests {
             sums += &format!("{sum}  {name}\r\n");
         }
         std::fs::write(directory.path().join(SUMS), sums).unwrap();
-        let release = Release::open(directory.path().to_str().unwrap()).await.unwrap();
+        let release = Release::open(directory.path().to_str().unwrap(), None).await.unwrap();
         assert_eq!(release.archive("amd64").await.unwrap(), b"whole");
         assert!(release.archive("arm64").await.unwrap_err().to_string().contains("does not match"));
-        assert!(Release::open("http://example.invalid").await.unwrap_err().to_string().contains("forged"));
+        assert!(
+            Release::open("http://example.invalid", None).await.unwrap_err().to_string().contains("forged")
+        );
+    }
+
+    #[tokio::test]
+    async fn only_checksums_that_the_key_has_signed_as_a_release_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let shell = |line: &str| {
+            let output =
+                std::process::Command::new("sh").args(["-ec", line]).current_dir(&directory).output();
+            assert!(output.as_ref().unwrap().status.success(), "{line}: {output:?}");
+        };
+        shell("for key in ours theirs; do ssh-keygen -q -t ed25519 -N '' -f $key; done");
+        let key = std::fs::read_to_string(directory.path().join("ours.pub")).unwrap();
+        let signers = Signers::parse(&key, "our key".to_owned()).unwrap();
+        let sign = |key: &str, purpose: &str| {
+            format!("ssh-keygen -Y sign -n {purpose} -f {key} <{SUMS} >{SIGNATURE}")
+        };
+        for (change, expected) in [
+            (String::new(), "1.2.0"),
+            (format!("echo >>{SUMS}"), "not signed by our key"),
+            (sign("theirs", "litek8s-release"), "not signed by our key"),
+            (sign("ours", "git"), "not signed by our key"),
+            (format!(": >{SIGNATURE}"), "not signed by our key"),
+            (format!("rm {SIGNATURE}"), "needs a signature"),
+            (format!("ln -sf /dev/zero {SUMS}"), "more than 1048576 bytes"),
+        ] {
+            shell(&format!("echo '{}  litek8s-1.2.0-linux-amd64.tar.gz' >{SUMS}", sha256(b"")));
+            shell(&format!("{}; {change}", sign("ours", "litek8s-release")));
+            let read = Release::read(directory.path().to_str().unwrap(), Some(&signers)).await;
+            let outcome = read.map_or_else(|error| format!("{error:#}"), |release| release.version);
+            assert!(outcome.contains(expected), "{change}: {outcome}");
+        }
     }
 
     #[test]

@@ -94,7 +94,7 @@ async fn remove(
         .await?;
         context::merge(survey, &api, kubeconfig, index, false).await?;
     }
-    // Before the Node is deleted, because an agent with a valid token would join again.
+    // Before the Node is deleted, because the machine may be reachable only through the mesh.
     if let Some(index) = installed {
         let host = survey.host(index)?;
         host.say("uninstalling");
