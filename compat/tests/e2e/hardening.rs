@@ -47,9 +47,66 @@ async fn a_hardened_cluster_lends_a_namespace() -> Result<()> {
     she_cannot_exceed_her_share(&alice)?;
     her_pods_reach_only_each_other(&cluster, &alice)?;
 
+    no_namespace_is_lent_that_leads_to_a_node(&cluster, files)?;
     a_reader_gets_no_more_than_was_asked_for(&cluster, files)?;
     her_access_ends_for_good(&cluster, files, take_back)?;
     cluster.passed()
+}
+
+fn no_namespace_is_lent_that_leads_to_a_node(cluster: &Cluster, files: &Path) -> Result<()> {
+    let lend = |namespaces: &str| {
+        shell(cluster, files, &format!("litek8s kubeconfig create carol --role admin -n {namespaces}"))
+    };
+    let (owner, level) = (&cluster.kubectl, "pod-security.kubernetes.io/enforce");
+    is_refused(lend("kube-system"), "the cluster's own state")?;
+    run(owner, "create namespace blog")?;
+    run(owner, "create namespace shop")?;
+    let unschedulable = r#"--overrides {"spec":{"nodeSelector":{"no":"node"}}}"#;
+    for (change, reason) in [
+        (vec![format!("label namespace shop {level}=privileged")], "enforce=privileged"),
+        (
+            vec![
+                format!("-n shop run root --image none --privileged {unschedulable}"),
+                format!("label namespace shop {level}=baseline --overwrite"),
+            ],
+            "root: privileged",
+        ),
+        (vec![format!("label namespace shop {level}-")], "root: privileged"),
+        (
+            vec![
+                "-n shop delete pod root".to_owned(),
+                "-n kube-system create rolebinding robot --clusterrole edit --serviceaccount shop:robot".to_owned(),
+            ],
+            "shop/robot, which may create pods in the namespace kube-system",
+        ),
+        (
+            vec![
+                "-n kube-system delete rolebinding robot".to_owned(),
+                "-n shop create rolebinding all --clusterrole cluster-admin --group system:serviceaccounts:shop".to_owned(),
+            ],
+            "shop/default, which may patch namespaces",
+        ),
+    ] {
+        for line in &change {
+            eventually(line, || run(owner, line))?;
+        }
+        is_refused(lend("blog,shop"), reason).context(reason)?;
+    }
+    ensure!(!files.join("carol.kubeconfig").exists());
+    ensure!(!run(owner, "get namespace blog --show-labels")?.contains(level));
+
+    lend("blog")?;
+    let carol = Kubectl::new(&files.join("carol.kubeconfig"))?;
+    eventually("her role", || run(&carol, "get secrets"))?;
+    is_refused(run(&carol, &format!("label namespace blog {level}-")), "cannot patch")?;
+    let is_reported = || -> Result<bool> {
+        let report = shell(cluster, files, "litek8s doctor --no-probes || true")?;
+        Ok(report.contains("Namespace blog: SharedNamespaceUnconfined"))
+    };
+    ensure!(!is_reported()?);
+    run(owner, &format!("label namespace blog {level}-"))?;
+    ensure!(is_reported()?);
+    shell(cluster, files, "litek8s kubeconfig revoke carol").map(drop)
 }
 
 fn a_reader_gets_no_more_than_was_asked_for(cluster: &Cluster, files: &Path) -> Result<()> {
@@ -63,7 +120,7 @@ fn a_reader_gets_no_more_than_was_asked_for(cluster: &Cluster, files: &Path) -> 
         is_refused(command(line), reason).context(line)?;
     }
     let printed = command("create bob -n default --role edit 2>&1")?;
-    ensure!(printed.contains("may be able to become root on the nodes"), "{printed}");
+    ensure!(printed.contains("default now enforces the Pod Security level baseline"), "{printed}");
     ensure!(fs::metadata(files.join("bob.kubeconfig"))?.permissions().mode() & 0o777 == 0o600);
     let bob = Kubectl::new(&files.join("bob.kubeconfig"))?;
     eventually("his first role", || run(&bob, "get secrets"))?;

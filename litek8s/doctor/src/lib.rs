@@ -47,6 +47,7 @@ mod runtime;
 mod schedules;
 mod servers;
 mod services;
+mod shared_namespaces;
 mod storage;
 mod stranded;
 mod surge;
@@ -221,6 +222,7 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
     calls::check(cluster, config_maps, &drops, knows_services, &mut report);
     ingresses::check(cluster, &mut report);
     fences::check(cluster, &mut report);
+    shared_namespaces::check(cluster, &evidence::bindings::role_bindings(client).await, &mut report);
     backups::check(cluster, &mut report);
     recovery::check(cluster, &mut report);
     notifications::check(cluster, &mut report);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
-use k8s_openapi::api::rbac::v1::RoleBinding;
+use k8s_openapi::api::rbac::v1::{RoleBinding, Subject};
 use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
@@ -103,15 +103,35 @@ impl Bindings {
         others.map(|binding| format!("{} ({})", describe(binding), binding.role_ref.name)).collect()
     }
 
+    /// The namespaces with a RoleBinding for one or all ServiceAccounts of `home`.
+    pub(crate) fn namespaces_for_accounts_of(&self, home: &str) -> BTreeSet<String> {
+        let is_of_home = |subject: &Subject| match subject.kind.as_str() {
+            "ServiceAccount" => subject.namespace.as_deref() == Some(home),
+            "User" => subject.name.starts_with(&format!("system:serviceaccount:{home}:")),
+            _ => ["system:serviceaccounts", &format!("system:serviceaccounts:{home}")]
+                .contains(&&*subject.name),
+        };
+        let bindings = self.0.iter().filter(|binding| binding.subjects.iter().flatten().any(is_of_home));
+        bindings.filter_map(|binding| binding.metadata.namespace.clone()).collect()
+    }
+
     /// The ServiceAccounts of these namespaces that a binding names, as `NAMESPACE/NAME`.
     pub(crate) fn service_accounts(&self, namespaces: &BTreeSet<String>) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         for binding in &self.0 {
-            for subject in binding.subjects.iter().flatten().filter(|it| it.kind == "ServiceAccount") {
-                let named = subject.namespace.as_ref().filter(|name| !name.is_empty());
-                let namespace = named.or(binding.metadata.namespace.as_ref());
-                let namespace = namespace.filter(|name| namespaces.contains(*name));
-                found.extend(namespace.map(|namespace| format!("{namespace}/{}", subject.name)));
+            for subject in binding.subjects.iter().flatten() {
+                let named = subject.namespace.as_deref().filter(|name| !name.is_empty());
+                let account = match subject.kind.as_str() {
+                    "ServiceAccount" => {
+                        named.or(binding.metadata.namespace.as_deref()).zip(Some(&*subject.name))
+                    }
+                    "User" => {
+                        subject.name.strip_prefix("system:serviceaccount:").and_then(|it| it.split_once(':'))
+                    }
+                    _ => None,
+                };
+                let account = account.filter(|(namespace, _)| namespaces.contains(*namespace));
+                found.extend(account.map(|(namespace, name)| format!("{namespace}/{name}")));
             }
         }
         found

@@ -7,13 +7,13 @@ use anyhow::{Context, bail, ensure};
 use jiff::{Span, SpanRelativeTo};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client};
 use litek8s_daemon::{errln, outln};
 
 use crate::bindings::Bindings;
 use crate::file::{self, File};
 use crate::record::{Record, Role, Scope};
-use crate::{Cluster, certificate, list};
+use crate::{Cluster, certificate, confinement, list};
 
 /// The lifetimes that the signer grants.
 const LIFETIME_SECONDS: std::ops::RangeInclusive<i32> = 10 * 60..=365 * 24 * 60 * 60;
@@ -31,7 +31,8 @@ pub struct Create {
     /// Give access to the whole cluster
     #[arg(long, short = 'A', conflicts_with = "namespaces")]
     all_namespaces: bool,
-    /// What the person can do there [default: view]
+    /// What the person can do there. With edit or admin, the namespaces refuse privileged pods from
+    /// then on [default: view]
     #[arg(long, value_enum)]
     role: Option<Role>,
     /// How long the kubeconfig is valid, from 10m to 365d
@@ -61,8 +62,11 @@ impl Create {
         }
         // Another cluster would sign the certificate too, but could never revoke it.
         crate::revoke::ask(&client, None).await?;
-        let unconfined = check_namespaces(&client, &scope).await?;
+        let namespaces = namespaces(&client, &scope).await?;
         let (authorities, bindings) = (authorities(&client).await?, Bindings::list(&client).await?);
+        if role != Role::View {
+            confinement::confine(&client, user, &namespaces, &bindings).await?;
+        }
 
         litek8s_daemon::gitignore::add(&path)?;
         let credentials = certificate::obtain(&client, user, self.ttl).await?;
@@ -109,7 +113,7 @@ impl Create {
             outln!("earlier kubeconfigs of {user} work until they expire, and have the same permissions");
         }
         outln!("take the access back with `litek8s kubeconfig revoke {user}`");
-        warn(user, &record, &unconfined, server);
+        warn(user, &record, server);
         Ok(())
     }
 
@@ -135,19 +139,15 @@ impl Create {
     }
 }
 
-/// Fails if a namespace does not exist. Returns those whose labels allow privileged pods.
-async fn check_namespaces(client: &Client, scope: &Scope) -> anyhow::Result<Vec<String>> {
-    let mut unconfined = Vec::new();
+/// Fails if a namespace does not exist.
+async fn namespaces(client: &Client, scope: &Scope) -> anyhow::Result<Vec<Namespace>> {
+    let mut found = Vec::new();
     for name in &scope.namespaces {
-        let namespace = Api::<Namespace>::all(client.clone()).get_opt(name).await?.with_context(|| {
+        found.push(Api::<Namespace>::all(client.clone()).get_opt(name).await?.with_context(|| {
             format!("there is no namespace {name}: create it first, or choose others with --namespace")
-        })?;
-        let level = namespace.labels().get("pod-security.kubernetes.io/enforce");
-        if !level.is_some_and(|level| level == "baseline" || level == "restricted") {
-            unconfined.push(name.clone());
-        }
+        })?);
     }
-    Ok(unconfined)
+    Ok(found)
 }
 
 /// During a rotation it has the old CA and the new one.
@@ -157,15 +157,9 @@ async fn authorities(client: &Client) -> anyhow::Result<String> {
     data.and_then(|mut data| data.remove("ca.crt")).context("the ConfigMap kube-root-ca.crt has no ca.crt")
 }
 
-fn warn(user: &str, record: &Record, unconfined: &[String], server: &str) {
+fn warn(user: &str, record: &Record, server: &str) {
     if record.role != Role::View && record.scope.all_namespaces {
         errln!("warning: with this role in all namespaces, {user} can become root on every node");
-    }
-    for namespace in unconfined.iter().filter(|_| record.role != Role::View) {
-        errln!(
-            "warning: {user} may be able to become root on the nodes through a privileged pod. To prevent that, \
-             run `kubectl label --overwrite namespace {namespace} pod-security.kubernetes.io/enforce=baseline`"
-        );
     }
     let url = server.parse::<http::Uri>().unwrap_or_default();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);

@@ -3,6 +3,7 @@
 
 mod bindings;
 mod certificate;
+mod confinement;
 mod create;
 mod file;
 mod list;

@@ -1,4 +1,4 @@
-//! Lists which ServiceAccounts the RoleBindings and ClusterRoleBindings name. It reads no role.
+//! Lists the RoleBindings and ClusterRoleBindings, and which ServiceAccounts they name. It reads no role.
 
 use kube::Client;
 use litek8s_inspect::request;
@@ -19,12 +19,21 @@ pub(crate) struct BoundAccount {
     pub(crate) role: String,
 }
 
+async fn list(client: &Client, kind: &str) -> Option<Value> {
+    let path = format!("/apis/rbac.authorization.k8s.io/v1/{}s?limit={MAX_BINDINGS}", kind.to_lowercase());
+    tokio::time::timeout(TIMEOUT, request::json::<Value>(client, &path)).await.ok()?.ok()
+}
+
+/// None for a user who may not list them in all namespaces.
+pub(crate) async fn role_bindings(client: &Client) -> Vec<Value> {
+    let list = list(client, "RoleBinding").await;
+    list.and_then(|mut list| serde_json::from_value(list.get_mut("items")?.take()).ok()).unwrap_or_default()
+}
+
 /// `None` unless all bindings were read.
 pub(crate) async fn read(client: &Client) -> Option<Vec<BoundAccount>> {
     let list = |kind: &'static str| async move {
-        let path =
-            format!("/apis/rbac.authorization.k8s.io/v1/{}s?limit={MAX_BINDINGS}", kind.to_lowercase());
-        let list = tokio::time::timeout(TIMEOUT, request::json::<Value>(client, &path)).await.ok()?.ok()?;
+        let list = list(client, kind).await?;
         let bindings = list["items"].as_array().into_iter().flatten();
         let all = Vec::from_iter(bindings.flat_map(|binding| accounts(kind, binding)));
         list["metadata"]["continue"].as_str().is_none_or(str::is_empty).then_some(all)
