@@ -158,6 +158,12 @@ impl Pki {
         std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
     }
 
+    /// The certificate and key with which this server connects to other members.
+    pub(crate) fn member_identity(&self) -> Option<pki::Identity> {
+        let (certificate, key) = (self.read("peer.crt").ok()?, self.read("peer.key").ok()?);
+        Some(pki::Identity { certificate, key })
+    }
+
     /// Gives the token in `path` the present pin, if a rotation was interrupted before that.
     pub(crate) fn repin(&self, path: &Path) -> anyhow::Result<()> {
         let token = files::read_if_exists(path).ok().flatten().and_then(|text| text.parse().ok());

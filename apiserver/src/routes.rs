@@ -29,7 +29,9 @@ const PUBLIC: &[PublicRoute] = &[
     },
     PublicRoute {
         handles: |info| info.path == servers::SERVERS_PATH && info.is_get_or_head(),
-        serve: |cx, _| Box::pin(ready(document(cx.info, &servers::document(cx.api)))),
+        serve: |cx, _| {
+            Box::pin(ready(document(cx.info, &servers::document(cx.api, cx.peer.map(|peer| &**peer)))))
+        },
     },
     PublicRoute { handles: |info| info.path == join::CA_PATH, serve: |cx, _| Box::pin(authorities(cx)) },
     PublicRoute {

@@ -442,7 +442,7 @@ async fn finish(
         let ca = api.pki.trust().bundle.clone();
         tokio::select! {
             finished = application.finish(&joining, &api.replica) => finished?,
-            never = introduction::run(peers, joining.server(), &ca) => match never {},
+            never = introduction::run(peers, joining.server(), &ca, || api.pki.member_identity()) => match never {},
         }
         peers.follow(&api.replica);
     }

@@ -42,29 +42,41 @@ pub(crate) use seek::seek;
 pub(crate) use witness_renewal::renew_witness;
 
 use crate::api::Api;
+use crate::authentication::PeerCertificate;
 
-/// The answer of [`SERVERS_PATH`]: the names and URLs of all live servers, the address of this server's Raft port, the
-/// id of the cluster, those of former clusters that it replaced, and that of this member. `meshUrls` lead to the servers
-/// behind NAT. At the `lookupUrls`, nodes can ask for this document after the servers' addresses have changed.
-pub(crate) fn document(api: &Api) -> Value {
-    let servers = api.servers.now(&api.replica.view(), api.clock.now());
-    let in_mesh = mesh_addresses(&api.replica.view());
-    let mesh_urls: Vec<String> = in_mesh.values().map(|address| format!("https://{address}")).collect();
-    let lookup_urls = mesh::lookup_urls(&api.replica.view(), &servers);
-    let servers: Vec<Value> = servers
-        .into_iter()
-        .map(|server| json!({"name": server.name, "url": format!("https://{}", server.address)}))
-        .collect();
+/// The answer of [`SERVERS_PATH`]. It needs no quorum.
+///
+/// Everybody gets the URLs of the live servers, and the opaque IDs of the cluster, of former clusters that it replaced,
+/// and of this member. A client with a certificate of the cluster also gets the servers' names, the address of this
+/// server's Raft port, and addresses in the mesh: `meshUrls` lead to the servers behind NAT, and at the `lookupUrls`,
+/// nodes can ask for this document after the servers' addresses have changed.
+pub(crate) fn document(api: &Api, peer: Option<&PeerCertificate>) -> Value {
+    let (view, now) = (api.replica.view(), api.clock.now());
+    let servers = api.servers.now(&view, now);
     let cluster = api.replica.status().cluster;
-    let former = former(&api.replica.view(), cluster);
-    let former: Vec<String> = former.into_keys().map(succession::text).collect();
-    json!({
-        "servers": servers,
-        "meshUrls": mesh_urls,
-        "lookupUrls": lookup_urls,
-        "raftAddress": api.servers.current_raft_address(),
+    let former: Vec<String> = former(&view, cluster).into_keys().map(succession::text).collect();
+    let urls = servers.iter().map(|server| json!({"url": format!("https://{}", server.address)}));
+    let mut document = json!({
+        "servers": urls.collect::<Vec<_>>(),
         "cluster": succession::text(cluster),
         "former": former,
         "member": member_id(&api.replica),
-    })
+    });
+    // A member that is joining, or that a recovery has left out, is on no roster and must still find the Raft port.
+    let is_known = |peer: &PeerCertificate| {
+        peer.user(now.as_second()).is_ok()
+            && (peer.is_of_member() || !peer.is_withdrawn(&api.pki.trust(), &api.replica, &view))
+    };
+    if !peer.is_some_and(is_known) {
+        return document;
+    }
+    for (index, server) in servers.iter().enumerate() {
+        document["servers"][index]["name"] = json!(server.name);
+    }
+    let mesh_urls: Vec<String> =
+        mesh_addresses(&view).values().map(|address| format!("https://{address}")).collect();
+    document["meshUrls"] = json!(mesh_urls);
+    document["lookupUrls"] = json!(mesh::lookup_urls(&view, &servers));
+    document["raftAddress"] = json!(api.servers.current_raft_address());
+    document
 }

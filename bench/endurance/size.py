@@ -74,6 +74,8 @@ def measure_real(binary: Path, size: int) -> tuple[dict[str, float], Json]:
         with phase("a death", is_dead):
             cluster.dev("power-off", victim)
         cluster.kubectl("delete", "node", victim)
+        # A token serves one join, and the lab has only one.
+        Path(f"/var/lib/litek8s-dev/{cluster.name}/{victim}/agent/used-token").unlink()
         wait_for("the routes to forget it", lambda: is_meshed(nodes(), size - 1), interval=2)
         time.sleep(QUIET)
         with phase("a join", lambda: is_meshed(nodes(), size)):

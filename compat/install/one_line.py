@@ -113,8 +113,7 @@ class OneLine:
                 f"journalctl -o export >/root/journal; test -s /root/journal; echo {secret} >/root/secret\n"
                 "grep -rlsFf /root/secret /root/journal /var/log /etc /tmp /home /run/litek8s-* || true"
             )
-            expected = "/etc/litek8s/agent-token" if machine is self.agent else ""
-            expect(holders == expected, f"no other copy of the token on {machine.name}, but found {holders}")
+            expect(not holders, f"no copy of the token on {machine.name}, but found {holders}")
 
     def a_damaged_download_installs_nothing(self) -> None:
         sums = self.archive.with_name("SHA256SUMS")

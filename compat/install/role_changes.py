@@ -129,7 +129,8 @@ class RoleChanges:
         self.leave()
         self.change(self.to_witness)
         self.expect_role("witness")
-        self.machine.run("ls /var/lib/litek8s/replaced/*/pki/ca.key; cmp agent-token /etc/litek8s/agent-token")
+        self.machine.run("ls /var/lib/litek8s/replaced/*/pki/ca.key")
+        eventually("the tokens to be erased", lambda: self.machine.run('test -z "$(ls /etc/litek8s | grep token)"'))
         self.change("litek8s install")
         self.expect_role("witness")
 
@@ -152,6 +153,8 @@ class RoleChanges:
     def the_agent_becomes_a_witness_and_an_agent_again(self) -> None:
         self.change(self.to_witness)
         self.expect_role("witness")
+        eventually("the token to be erased", lambda: self.machine.run("test ! -e /etc/litek8s/witness-token"))
+        expect("is still a member" in self.refusal(self.to_agent), "a witness left without being removed")
         self.leave()
         self.change(self.to_agent)
         self.expect_role("agent")

@@ -162,12 +162,12 @@ class Scenario:
             f"{wrong} & until grep -s 'cannot join yet' said; do kill -0 $!; sleep 5; done\n"
             "(! grep -F K10 /proc/$!/cmdline); kill $!; wait $! || grep 'keeps trying' said"
         )
+        expect(self.agent.run("stat -c %a /etc/litek8s/agent-token") == "600", "a private file")
         self.agent.run(
             "cd dist; " + self.manual.next("2. The agent on every machine", SERVER=self.server.address, TOKEN=token)
         )
         holders = self.agent.run(f"grep -rlsF -- {token} /etc /run/systemd /var/log /var/lib/litek8s || true")
-        expect(holders == "/etc/litek8s/agent-token", f"the token in one file, not in {holders}")
-        expect(self.agent.run(f"stat -c %a {holders}") == "600", "a private file")
+        expect(not holders, f"the token to be erased, but it is in {holders}")
         self.await_nodes()
         expect("home-a" in self.show(self.server, self.manual.next("2. The agent on every machine")), "both nodes")
 
@@ -285,7 +285,7 @@ class Scenario:
             machine.run("systemctl daemon-reload; systemctl enable --now litek8s-agent")
         self.await_nodes()
         # The manual allows that once a node has joined.
-        self.agent.run("rm /etc/litek8s/agent-token")
+        self.agent.run("rm -f /etc/litek8s/agent-token")
 
     def expect_takeover(self) -> None:
         self.server.run("grep -z MINE=kept /proc/$(systemctl show --value -p MainPID litek8s-server)/environ")

@@ -172,6 +172,15 @@ impl Cluster {
         crate::eventually("the agent's first pass", || self.kubectl.api().raw(&path).map(drop))
     }
 
+    /// Lets the agent of a deleted Node use the lab's token once more, as if it had been given a new one.
+    ///
+    /// # Errors
+    /// When the agent has not recorded a token as used.
+    pub fn let_rejoin(&self, node: &Member) -> Result<()> {
+        std::fs::remove_file(self.lab.state_dir(node).join("used-token"))
+            .context("the agent has used no token")
+    }
+
     /// Starts a small HTTP server in a member, and waits until it answers.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ use crate::{DnsOptions, PodOptions, PolicyOptions, ProxyOptions};
 #[command(group(clap::ArgGroup::new("server").required(true).args(["join", "kubeconfig", "in_cluster", "cleanup"])))]
 pub struct Options {
     /// Any server of the cluster, as https://HOST:PORT; the other servers are discovered
-    /// automatically. The first start also needs the token from the server's DIR/agent-token
+    /// automatically. The first start also needs a token, such as one from `litek8s token create`
     #[arg(long = "server", visible_alias = "join", value_name = "URL")]
     pub join: Option<String>,
     /// The token for `join`

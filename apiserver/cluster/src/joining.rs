@@ -6,17 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD as BASE64;
 use kube::Config;
-use litek8s_client::transport::http1_client;
+use litek8s_client::transport::{auth_info, http1_client};
 use litek8s_daemon::files;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::pki::{self, Identity};
 use litek8s_daemon::servers::{self, ServersFile, Told};
 use litek8s_raft::{Replica, Start};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::protocol::{Admission, CA_PATH, Candidate, SERVER_TOKEN_USER, SERVERS_PATH, Settings};
 use crate::shared::SHARED;
@@ -103,7 +100,7 @@ impl Application<'_> {
              --data-dir {0}`, which keeps the volumes",
             self.data_dir.display()
         );
-        let told = told(server, &ca).await?;
+        let told = told(server, &ca, None).await?;
         fits(&told, &Settings::new())?;
         let answer = ask(http::Method::POST, server, &ca, &Proof::Token(token), &self.candidate()).await?;
         let Admission { cluster, id, files, settings, .. } = serde_json::from_str(&answer)
@@ -236,11 +233,7 @@ pub(crate) async fn ask(
     let mut bearer = None;
     match proof {
         Proof::Token(token) => bearer = Some(format!("Bearer {}", token.reveal())),
-        Proof::Certificate(identity) => {
-            let [certificate, key] = [&identity.certificate, &identity.key].map(|pem| BASE64.encode(pem));
-            let given = json!({"client-certificate-data": certificate, "client-key-data": key});
-            config.auth_info = serde_json::from_value(given)?;
-        }
+        Proof::Certificate(identity) => config.auth_info = auth_info(identity),
     }
     let mut request = http::Request::builder()
         .method(method)
@@ -273,9 +266,10 @@ impl Joining {
     }
 }
 
-/// Fetches what a server tells about its cluster. Its certificate has to be signed by `ca`.
-pub async fn told(server: &str, ca: &str) -> anyhow::Result<Told> {
-    servers::parse(document(server, ca).await?.as_bytes())
+/// Fetches what a server tells about its cluster. Its certificate has to be signed by `ca`. It tells its Raft address
+/// only to a client with an `identity`.
+pub async fn told(server: &str, ca: &str, identity: Option<&Identity>) -> anyhow::Result<Told> {
+    servers::parse(document(server, ca, identity).await?.as_bytes())
         .with_context(|| format!("invalid response from {server}"))
 }
 
@@ -286,12 +280,13 @@ pub async fn member_at(server: &str, ca: &str) -> Option<String> {
     struct Document {
         member: String,
     }
-    serde_json::from_str(&document(server, ca).await.ok()?).ok().map(|Document { member }| member)
+    serde_json::from_str(&document(server, ca, None).await.ok()?).ok().map(|Document { member }| member)
 }
 
-async fn document(server: &str, ca: &str) -> anyhow::Result<String> {
+async fn document(server: &str, ca: &str, identity: Option<&Identity>) -> anyhow::Result<String> {
     let mut config = config(server)?;
     config.root_cert = Some(vec![pki::der_of_pem(ca)?]);
+    config.auth_info = identity.map(auth_info).unwrap_or_default();
     let request = http::Request::get(SERVERS_PATH).body(Vec::new())?;
     http1_client(config)?.request_text(request).await.with_context(|| unanswered(server))
 }

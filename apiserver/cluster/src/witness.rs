@@ -3,8 +3,9 @@
 
 mod pass;
 
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,6 +95,21 @@ pub fn run_with_readiness(
     Box::pin(serve_votes(options, ready, shutdown))
 }
 
+/// Erases the installer's copy of the server token once the witness is a member. That token opens all keys of the
+/// cluster, and would do so even after the witness was removed.
+async fn erase_token(directory: &Path, source: &TokenSource) -> Infallible {
+    let file = Path::new("/etc/litek8s/witness-token");
+    if file.exists() {
+        while !Pass::is_of_member(directory) {
+            tokio::time::sleep(LOOK).await;
+        }
+        if let Ok(token) = source.read_for(crate::protocol::SERVER_TOKEN_USER) {
+            litek8s_client::erase_token_file(file, &token);
+        }
+    }
+    std::future::pending().await
+}
+
 async fn serve_votes(options: Options, ready: Readiness, shutdown: CancellationToken) -> anyhow::Result<()> {
     let directory = &options.data_dir;
     if shutdown.run_until_cancelled(litek8s_daemon::mounts::wait(directory)).await.is_none() {
@@ -123,7 +139,11 @@ async fn serve_votes(options: Options, ready: Readiness, shutdown: CancellationT
     let joining = match &options.server {
         // A member no longer needs the token.
         Some(server) if !Pass::is_of_member(directory) => {
-            Some((server.clone(), options.token.read_for(crate::protocol::SERVER_TOKEN_USER)?))
+            let token = options.token.read_for(crate::protocol::SERVER_TOKEN_USER).context(
+                "a witness needs the server token to join; give it to an installed witness with `litek8s install \
+                 witness --token-file FILE`",
+            )?;
+            Some((server.clone(), token))
         }
         _ => None,
     };
@@ -153,6 +173,7 @@ async fn serve_votes(options: Options, ready: Readiness, shutdown: CancellationT
     let local = Local::new(directory.clone(), address.clone(), None);
     let (threads, serving, peers) = port.start(tls, &replica, encryption.clone(), local, stop.clone())?;
     let (url, ca) = (options.server.as_ref().map(ToString::to_string), pass.ca().to_owned());
+    let identity = || Pass::identity_in(directory);
     let metrics = Metrics::default();
     ready.unready("no contact with a leader yet");
     observe(&metrics, replica.clone());
@@ -165,7 +186,8 @@ async fn serve_votes(options: Options, ready: Readiness, shutdown: CancellationT
     let ended = tokio::select! {
         () = shutdown.cancelled() => Ok(()),
         never = encryption.rotate(&replica) => match never {},
-        never = introduction::run(&peers, url.as_deref().unwrap_or_default(), &ca), if url.is_some() => match never {},
+        never = erase_token(directory, &options.token) => match never {},
+        never = introduction::run(&peers, url.as_deref().unwrap_or_default(), &ca, identity), if url.is_some() => match never {},
         error = crate::storage::store_failure(&replica) => Err(error),
         Err(error) = vote(&mut pass, joining, follower, (&replica, &peers), (&certificate, &roots), &ready) => Err(error),
     };
@@ -187,7 +209,7 @@ async fn vote(
     (replica, peers): (&Replica, &Arc<Peers>),
     (certificate, roots): (&ServingCertificate, &Roots),
     ready: &Readiness,
-) -> anyhow::Result<std::convert::Infallible> {
+) -> anyhow::Result<Infallible> {
     let id = pass.id()?;
     let votes = || replica.voters().contains(&id);
     // A witness asks for admission only once, so that one that was removed stays removed.

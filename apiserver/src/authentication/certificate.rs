@@ -75,6 +75,11 @@ impl PeerCertificate {
             Ok(&self.user)
         }
     }
+
+    /// Whether it was issued to a server or a witness, which may have left since.
+    pub(crate) fn is_of_member(&self) -> bool {
+        self.member.is_some()
+    }
 }
 
 fn unix(time: SystemTime) -> i64 {

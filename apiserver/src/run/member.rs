@@ -128,7 +128,7 @@ impl Member {
         // retry for long.
         for at in 0..others.len() {
             let recovered =
-                told(&others[at].to_string(), &ca).await.is_ok_and(|told| !told.former.is_empty());
+                told(&others[at].to_string(), &ca, None).await.is_ok_and(|told| !told.former.is_empty());
             if recovered {
                 others.swap(0, at);
                 break;

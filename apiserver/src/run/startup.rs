@@ -10,8 +10,8 @@ use litek8s_cluster::joining::member_at;
 use litek8s_cluster::last_start::LastStart;
 use litek8s_cluster::succession::member_id;
 use litek8s_daemon::join_token::TokenSource;
-use litek8s_daemon::servers::Told;
-use litek8s_raft::{Replica, leads_home};
+use litek8s_daemon::servers::{ServerUrl, Told};
+use litek8s_raft::Replica;
 use litek8s_store::{Command, Outcome};
 
 use super::member::{is_clustered, token_files};
@@ -111,8 +111,9 @@ impl Startup {
         told: &Told,
         cluster: &Settings,
     ) -> anyhow::Result<()> {
+        let is_local = |url: &ServerUrl| url.host().parse().is_ok_and(|host: IpAddr| host.is_loopback());
         if let Some(local) = raft.iter().find(|address| address.ip().is_loopback())
-            && !leads_home(&told.raft_address)
+            && !told.servers.iter().any(is_local)
         {
             bail!("the other servers cannot reach this one at {local}: add --listen 0.0.0.0:{}", api.port());
         }

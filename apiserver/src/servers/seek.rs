@@ -29,14 +29,16 @@ pub(crate) async fn seek(api: Arc<Api>, url: String, stop: CancellationToken) {
             && peers.paths().len() + 1 < api.replica.members().len()
             && !(in_touch && is_introduced)
         {
-            let introduced = stop.run_until_cancelled(introduce(peers, &url, &api.pki.trust().bundle)).await;
+            let (ca, identity) = (api.pki.trust().bundle.clone(), api.pki.member_identity());
+            let introduced = stop.run_until_cancelled(introduce(peers, &url, &ca, identity.as_ref())).await;
             is_introduced = matches!(introduced, Some(Ok(())));
         }
         if in_touch || stop.is_cancelled() {
             continue;
         }
         let found = async {
-            let address = told(&url, &api.pki.trust().bundle).await?.raft_address;
+            let identity = api.pki.member_identity();
+            let address = told(&url, &api.pki.trust().bundle, identity.as_ref()).await?.raft_address;
             let found = api.replica.find(&address).await;
             found.with_context(|| format!("{url} is not another member of this cluster"))
         };

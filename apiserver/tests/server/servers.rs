@@ -1,5 +1,6 @@
 //! Tests of a control plane of several servers, as agents, load balancers and pods use it.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
@@ -326,12 +327,17 @@ async fn a_server_that_is_sent_away_while_it_restarts_and_another_comes_leaves_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_learns_where_the_servers_are() {
+async fn everybody_learns_where_the_servers_are_and_only_the_cluster_learns_more() {
     let server = Running::start().await;
     let found = server.anonymous().await.get("/v1-litek8s/servers").await;
     assert_eq!(found.code, StatusCode::OK);
     let found = found.json();
-    assert_eq!(found["servers"], json!([{"name": "server", "url": server.url()}]));
+    assert_eq!(found["servers"], json!([{"url": server.url()}]));
+    let keys: BTreeSet<&str> = found.as_object().unwrap().keys().map(String::as_str).collect();
+    assert_eq!(keys, ["cluster", "former", "member", "servers"].into());
+    let whole = server.admin(false).await.get("/v1-litek8s/servers").await.json();
+    assert_eq!(whole["servers"], json!([{"name": "server", "url": server.url()}]));
+    assert!(whole["raftAddress"].is_string() && whole["lookupUrls"].is_array(), "{whole}");
     assert_eq!((found["cluster"].as_str().unwrap().len(), &found["former"]), (32, &json!([])));
     let written = server.anonymous().await.post("/v1-litek8s/servers", &json!({})).await;
     assert_eq!(written.code, StatusCode::UNAUTHORIZED);

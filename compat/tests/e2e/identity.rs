@@ -97,6 +97,23 @@ async fn credentials_are_withdrawn_and_the_ca_is_replaced() -> Result<()> {
     connected(&cluster, &TWO)?;
     ensure!(fs::read(&key)? != fs::read(&away)?);
 
+    // A running agent whose Node is deleted stays out until it is given another token.
+    cluster.kubectl.ok(&["delete", "node", "node-2"])?;
+    eventually("the way back in the agent's log", || {
+        let log = fs::read_to_string(lab.log(Role::Agent, &TWO))?;
+        ensure!(
+            log.contains("no longer accepts this node. To join again, run `litek8s token create`"),
+            "{log}"
+        );
+        Ok(())
+    })?;
+    ensure!(cluster.kubectl.ok(&["get", "node", "node-2"]).is_err());
+    let mut rotation = Command::new(cluster.program());
+    ensure!(
+        rotation.args(["token", "rotate", "agent"]).env("KUBECONFIG", lab.kubeconfig()).status()?.success()
+    );
+    connected(&cluster, &TWO)?;
+
     // One node is away during the whole rotation.
     let (second, old_ca) = (copy_of_admin("second")?, copies.path().join("ca.crt"));
     fs::copy(&ca, &old_ca)?;

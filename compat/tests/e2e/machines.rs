@@ -92,6 +92,7 @@ async fn what_is_wrong_with_a_machine_or_its_network_concerns_no_other_pair() ->
     let key = |node: &Member| mesh.cluster.lab.state_dir(node).join(KEY);
     mesh.cluster.lab.kill(Role::Agent, &three)?;
     mesh.cluster.kubectl.ok(&["delete", "node", "node-3"])?;
+    mesh.cluster.let_rejoin(&three)?;
     std::fs::copy(key(&one), key(&three))?;
     mesh.dev(&["start", "node-3"])?;
     mesh.is(&three, "litek8s.dev/MeshConflict", "True", "SameWireGuardKey")?;

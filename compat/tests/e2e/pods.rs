@@ -120,6 +120,7 @@ async fn packets_for_an_ended_pod_reach_neither_other_pods_nor_the_router() -> R
     let all = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "all"}, "spec": {"podCIDR": "10.42.0.0/16"}});
     cluster.kubectl.apply(&all.to_string())?;
     cluster.kubectl.ok(&["delete", "node", "node-1"])?;
+    cluster.let_rejoin(&NODE)?;
     eventually("the bridge's removal", || {
         ensure!(left(&cluster)?.is_empty());
         Ok(())
@@ -277,6 +278,7 @@ async fn the_network_plugin_speaks_cni() -> Result<()> {
     let all = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "all"}, "spec": {"podCIDR": "10.42.0.0/16"}});
     cluster.kubectl.apply(&all.to_string())?;
     cluster.kubectl.ok(&["delete", "node", "node-1"])?;
+    cluster.let_rejoin(&NODE)?;
     eventually("the plugin to have no network", || first.refused("STATUS", "", none()))?;
     ensure!(second.refused("ADD", "b", none())? == 50);
     first.done("DEL", "a", none())?;

@@ -37,8 +37,8 @@ impl fmt::Display for Conflict {
             ),
             Self::Network(holder, network) => write!(
                 f,
-                "Node {holder}, which is older, also has the pod network {network}: delete this Node so \
-                 that it joins again and gets a new pod network"
+                "Node {holder}, which is older, also has the pod network {network}: delete this Node, \
+                 and give its agent a new join token, so that it joins again and gets a new pod network"
             ),
         }
     }

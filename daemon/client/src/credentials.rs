@@ -6,8 +6,10 @@
 
 mod lookup;
 mod obtain;
+mod used_token;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
@@ -20,11 +22,13 @@ use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{self, CertificateInfo};
 use litek8s_daemon::servers::{self, SERVERS_PATH, ServerUrl, ServersFile, Told};
 
-pub use obtain::get_with_token;
+pub use obtain::{accepts_certificate, get_with_token};
+pub use used_token::erase_token_file;
 
 use crate::probes::{Latency, MAX_ROUND_TRIP};
 use crate::servers::{self as choice, Servers};
 use crate::transport;
+use used_token::{INSTALLED_TOKEN, TokenUse, WAY_BACK};
 
 const NODE_PATH: &str = "/v1-litek8s/node-certificate";
 /// The file with earlier CAs of the cluster. They are not trusted, but a token may name one.
@@ -42,6 +46,7 @@ pub struct Credentials {
     token: TokenSource,
     /// Where a server on this machine keeps the token that its name needs.
     server_token: TokenSource,
+    token_use: Arc<TokenUse>,
     node: String,
     directory: PathBuf,
 }
@@ -57,6 +62,7 @@ impl Credentials {
             servers: Servers::open(given, state_dir),
             token,
             server_token: TokenSource::file("/var/lib/litek8s/server-token"),
+            token_use: TokenUse::new(INSTALLED_TOKEN),
             node: node.to_owned(),
             directory: state_dir.to_owned(),
         })
@@ -69,6 +75,7 @@ impl Credentials {
             servers: Servers::open(given, state_dir),
             token: TokenSource::default(),
             server_token: TokenSource::default(),
+            token_use: TokenUse::new(INSTALLED_TOKEN),
             node: node.to_owned(),
             directory: state_dir.to_owned(),
         };
@@ -174,12 +181,23 @@ impl Credentials {
     /// Checks at startup for errors that no retry would fix.
     ///
     /// # Errors
-    /// When this node has never joined and has no token to join with.
+    /// When this node has no certificate for its name, and no token to join with.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        match self.certificate() {
-            Some(_) => Ok(()),
-            None => self.token.read_for("node").map(drop),
+        if self.certificate().is_some() {
+            return Ok(());
         }
+        let token = self.token.read_for("node").map(drop);
+        let Some(earlier) = self.read("node.crt").and_then(|pem| pki::inspect(&pem).ok()) else {
+            return token;
+        };
+        let (former, node) = (earlier.common_name.trim_start_matches("system:node:"), &self.node);
+        token.with_context(|| match former == node {
+            true => format!("this node has lost its key or its CA certificate. To join again, {WAY_BACK}"),
+            false => format!(
+                "this machine has joined as {former}, and is now named {node}. To keep its Node, pass --node-name \
+                 {former}. To join as a new Node, {WAY_BACK}"
+            ),
+        })
     }
 
     fn read(&self, name: &str) -> Option<String> {

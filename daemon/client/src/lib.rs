@@ -28,7 +28,7 @@ mod node_status;
 mod watch;
 
 pub use client::{Client, Driver};
-pub use credentials::{Credentials, get_with_token};
+pub use credentials::{Credentials, accepts_certificate, erase_token_file, get_with_token};
 pub use events::{EventType, Recorder};
 pub use litek8s_daemon::backoff::Retry as Backoff;
 pub use node_status::{Condition, ConditionStatus, NodeStatusPart, NodeStatusWriter, Registration};

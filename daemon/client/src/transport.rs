@@ -46,6 +46,16 @@ pub fn command_client(config: Config) -> anyhow::Result<kube::Client> {
     Ok(kube::Client::new(service, config.default_namespace))
 }
 
+/// The credentials of a client that has a certificate and its key in memory.
+pub fn auth_info(identity: &litek8s_daemon::pki::Identity) -> kube::config::AuthInfo {
+    let encode = |pem: &str| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, pem);
+    kube::config::AuthInfo {
+        client_certificate_data: Some(encode(&identity.certificate)),
+        client_key_data: Some(encode(&identity.key).into()),
+        ..Default::default()
+    }
+}
+
 /// Like [`command_client`], but each request has an HTTP/1.1 connection to itself, which outlasts a silence of 15 s.
 ///
 /// # Errors

@@ -2,14 +2,16 @@
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::path::Path;
 
+use crate::binary;
 use crate::directories::Snapshots;
 use crate::machine::Machine;
 use crate::service::{KUBECONFIG_LINK, SHARED_KUBECONFIG, Service};
 
 /// The variable in which `install.sh` passes its own URL.
 pub(crate) const SCRIPT_URL: &str = "LITEK8S_SCRIPT_URL";
+/// How long the printed token is valid.
+const TOKEN_HOURS: u32 = 24;
 const TOKEN_HINT: &str =
     "To keep the token out of ps and the shell's history, use --token-file FILE or LITEK8S_TOKEN.\n";
 
@@ -67,7 +69,16 @@ pub(crate) fn script_command(url: Option<&str>) -> String {
     url.map_or_else(|| "sh install.sh".to_owned(), |url| format!("curl -fsSL {url} | sh -s --"))
 }
 
-/// Tokens are shown only on a `terminal`: other output may be a log, such as that of cloud-init.
+/// A new token for nodes; `None` if the server is not ready yet.
+fn expiring_token(machine: &Machine, service: &Service) -> Option<String> {
+    let kubeconfig = format!("--kubeconfig={}", service.kubeconfig.as_ref()?.display());
+    let arguments =
+        ["token", "create", &format!("--ttl={TOKEN_HOURS}h"), "--description=installer", &kubeconfig];
+    machine.run(binary::destination(machine), &arguments).ok()
+}
+
+/// A permanent token is never shown, and one that expires only on a `terminal`: other output may be a log, such as that
+/// of cloud-init.
 pub(crate) fn text(
     machine: &Machine,
     service: &Service,
@@ -75,7 +86,7 @@ pub(crate) fn text(
     script: &str,
     terminal: bool,
 ) -> String {
-    let Some([agent_token, server_token]) = &service.token_files else { return String::new() };
+    let Some([_, server_token]) = &service.token_files else { return String::new() };
     let is_shared = service.kubeconfig.as_ref().is_some_and(|file| file.as_os_str() == SHARED_KUBECONFIG);
     let kubeconfig = if is_shared { SHARED_KUBECONFIG } else { KUBECONFIG_LINK };
     let mut text = format!("\nUse the cluster:\n  export KUBECONFIG={kubeconfig}\n  kubectl get nodes\n");
@@ -97,26 +108,28 @@ pub(crate) fn text(
         Some(address) => format!("https://{}", SocketAddr::new(address, listen.port())),
         None => format!("https://ADDRESS:{}", listen.port()),
     };
-    let mut add = |what: &str, command: &str, file: &Path| {
-        let _ = match machine.read(file).filter(|_| terminal) {
-            Some(token) => writeln!(text, "Add {what}:\n  {script} {command} --token {}", token.trim()),
-            None => {
-                writeln!(
-                    text,
-                    "Add {what}, with the TOKEN in {}:\n  {script} {command} --token TOKEN",
-                    file.display()
-                )
-            }
-        };
+    let _ = match terminal.then(|| expiring_token(machine, service)).flatten() {
+        Some(token) => writeln!(
+            text,
+            "Add a node (this token expires in {TOKEN_HOURS} hours; `litek8s token create` makes another):\n  \
+             {script} agent --server {url} --token {token}"
+        ),
+        None => writeln!(
+            text,
+            "Add a node, with a TOKEN from `litek8s token create`:\n  {script} agent --server {url} --token TOKEN"
+        ),
     };
-    add("a node", &format!("agent --server {url}"), agent_token);
     if service.raft.is_none() {
         return text + TOKEN_HINT + "To let other servers join:\n  litek8s install server --cluster-init\n";
     }
     // All servers use one port.
     let port =
         if listen.port() == 6443 { String::new() } else { format!(" --listen 0.0.0.0:{}", listen.port()) };
-    add("a server", &format!("server --server {url}{port}"), server_token);
+    let _ = writeln!(
+        text,
+        "Add a server, with the TOKEN in {}:\n  {script} server --server {url}{port} --token TOKEN",
+        server_token.display()
+    );
     text + TOKEN_HINT
 }
 
@@ -127,30 +140,32 @@ mod tests {
     use crate::testing::{Fixture, service};
 
     #[test]
-    fn the_commands_have_the_public_address_and_tokens_only_on_a_terminal() {
+    fn the_commands_have_the_public_address_and_on_a_terminal_a_token_that_expires() {
         let fixture = Fixture::new();
-        fixture.write("/var/lib/litek8s/agent-token", "for-nodes\n");
-        fixture.write("/var/lib/litek8s/server-token", "for-servers\n");
+        fixture.write("/var/lib/litek8s/agent-token", "permanent-for-nodes\n");
+        fixture.write("/var/lib/litek8s/server-token", "permanent-for-servers\n");
         let printed = |flags, terminal| {
             let source = "10.0.0.1".parse().ok();
             text(&fixture.machine, &service(Role::Server, flags), source, &script_command(None), terminal)
         };
+        let unanswered = printed("--listen 0.0.0.0:6443", true);
+        assert!(unanswered.contains("a TOKEN from `litek8s token create`"), "{unanswered}");
+        fixture.answer("/usr/local/bin/litek8s token create --ttl=24h", "expiring\n");
         let single = printed("--listen 0.0.0.0:6443", true);
-        assert!(
-            single.contains("sh install.sh agent --server https://10.0.0.1:6443 --token for-nodes\n"),
-            "{single}"
-        );
-        assert!(!single.contains("for-servers"), "{single}");
+        let line =
+            format!("sh install.sh agent --server https://10.0.0.1:6443 --token expiring\n{TOKEN_HINT}");
+        assert!(single.contains(&line), "{single}");
         let flags = "--listen [::]:6443 --cluster-init --node-external-ip 2001:db8::1";
-        assert!(
-            printed(flags, true).contains("server --server https://[2001:db8::1]:6443 --token for-servers\n")
-        );
+        let several = printed(flags, true);
+        let line = format!("server --server https://[2001:db8::1]:6443 --token TOKEN\n{TOKEN_HINT}");
+        assert!(several.ends_with(&line), "{several}");
+        assert!(![unanswered, single, several].concat().contains("permanent"));
+
+        let calls = fixture.calls();
         let with_vip = printed("--listen 0.0.0.0:6443 --api-vip 10.0.0.9,2001:db8::9", false);
         assert!(with_vip.contains("merge FILE --server https://10.0.0.9:6443\n"), "{with_vip}");
         assert!(printed("--listen 127.0.0.1:7443", true).ends_with("install server --listen 0.0.0.0:7443\n"));
-        assert!(!printed(flags, false).contains("for-"));
-        assert!(single.contains(&format!("--token for-nodes\n{TOKEN_HINT}")), "{single}");
-        assert!(printed(flags, false).ends_with(&format!("--token TOKEN\n{TOKEN_HINT}")));
+        assert_eq!(fixture.calls(), calls, "no token is created that is not shown");
     }
 
     #[test]

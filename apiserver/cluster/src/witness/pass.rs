@@ -73,6 +73,11 @@ impl Pass {
         Self::kept_in(directory).map(|kept| kept.name)
     }
 
+    /// The present certificate and key of the witness that the directory belongs to.
+    pub(super) fn identity_in(directory: &Path) -> Option<Identity> {
+        Self::kept_in(directory).map(|kept| Identity { certificate: kept.certificate, key: kept.key })
+    }
+
     fn kept_in(directory: &Path) -> Option<Kept> {
         serde_json::from_str(&files::read_if_exists(&directory.join(FILE)).ok()??).ok()
     }
@@ -322,7 +327,7 @@ impl Pass {
         let guessed = members.iter().filter(|member| !member.witness).filter_map(at_host);
         let candidates = merged(known.iter().cloned().chain(guessed));
         for server in &candidates {
-            let Ok(told) = told(&server.to_string(), &self.kept.ca).await else { continue };
+            let Ok(told) = told(&server.to_string(), &self.kept.ca, None).await else { continue };
             // A removed server that still runs would hide the others, and their new CA.
             if !self.is_ready(server).await? {
                 answered = true;

@@ -176,6 +176,7 @@ async fn a_node_with_another_pod_network_or_name_has_pods_that_answer() -> Resul
     let spec = json!({"podCIDR": "10.42.77.0/24", "podCIDRs": ["10.42.77.0/24"]});
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-1"}, "spec": spec});
     kubectl.apply(&node.to_string())?;
+    cluster.let_rejoin(&NODE_1)?;
     drop(frozen);
     let addresses = kubectl.api().within(START_TIMEOUT).await_text(
         &["pods"],

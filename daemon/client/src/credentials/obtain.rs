@@ -12,7 +12,7 @@ use litek8s_daemon::pki;
 use litek8s_daemon::servers::{CA_PATH, ServerUrl};
 use serde::Deserialize;
 
-use super::{Credentials, NODE_PATH, PINS, REQUEST_TIMEOUT, joining_config};
+use super::{Credentials, NODE_PATH, PINS, REQUEST_TIMEOUT, WAY_BACK, joining_config};
 use crate::transport;
 
 /// The key of a join that has begun. It is stored before a server binds the name to it.
@@ -39,17 +39,37 @@ impl Credentials {
                     self.servers.choose(server);
                     return Ok(());
                 }
-                Err(error) => first = first.or_else(|| Some(name_clock(error).context(server.to_string()))),
+                Err(error) => {
+                    first =
+                        first.or_else(|| Some(self.advise(name_clock(error)).context(server.to_string())));
+                }
             }
         }
         first.map_or(Ok(()), Err)
+    }
+
+    /// Adds the way back to an error that shuts out a node which has joined.
+    fn advise(&self, error: anyhow::Error) -> anyhow::Error {
+        if self.certificate().is_none() {
+            error
+        } else if status(&error) == Some(401) {
+            error.context(format!("the cluster no longer accepts this node. To join again, {WAY_BACK}"))
+        } else if is_of_other_ca(&error) {
+            error.context(format!(
+                "the server has another CA than this node's cluster. If the cluster was created anew, {WAY_BACK}"
+            ))
+        } else {
+            error
+        }
     }
 
     /// Renews the certificate if that is due, the CA was rotated, or the server refuses it. Returns whether it did.
     pub(crate) async fn refresh(&self, client: &Client) -> anyhow::Result<bool> {
         let mut bundle = trusted(client).await;
         let refused = bundle.as_ref().is_err_and(|error| status(error) == Some(401));
-        if bundle.is_err() && !refused {
+        if bundle.is_ok() {
+            self.note_acceptance();
+        } else if !refused {
             // The handshake fails for a certificate of a retired CA.
             bundle = trusted(&transport::client(self.anonymous(&self.servers.current())?)?).await;
         }
@@ -58,6 +78,9 @@ impl Credentials {
             // certificate's epoch shows the servers that this node no longer trusts it.
             Ok(bundle) if self.retires_ca(&bundle) => return self.obtain_anywhere().await.map(|()| true),
             Ok(bundle) => self.trust(&bundle)?,
+            Err(error) if is_of_other_ca(&error) && self.certificate().is_some() => {
+                return Err(self.advise(error));
+            }
             // Whether the server answers is watched elsewhere.
             Err(_) if !refused => return Ok(false),
             Err(_) => {}
@@ -101,7 +124,7 @@ impl Credentials {
         self.write("ca.crt", bundle)
     }
 
-    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    pub(super) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         files::private_directory(&self.directory)?;
         files::write_private(&self.file(name), text.as_bytes()).with_context(|| format!("write {name}"))
     }
@@ -114,7 +137,7 @@ impl Credentials {
 
     /// Asks with the present key and, if there is none or it was withdrawn, joins with the token and a new one.
     async fn obtain(&self, server: &ServerUrl) -> anyhow::Result<()> {
-        let token = self.token.read_for("node");
+        let token = self.unused_token();
         let (config, pinned) = match (self.certificate(), &token) {
             (Some(_), _) => (self.anonymous(server)?, None),
             (None, Err(error)) => return Err(anyhow!("{error:#}")),
@@ -169,6 +192,9 @@ impl Credentials {
         self.write("node.crt", &signed.certificate)?;
         // There is none after a renewal.
         let _ = std::fs::remove_file(self.file(NEW_KEY));
+        if let Some(token) = &token {
+            self.use_up(token);
+        }
         tracing::info!(
             node = self.node,
             "{}",
@@ -236,6 +262,24 @@ pub async fn get_with_token(server: &ServerUrl, token: &JoinToken, path: &str) -
     tokio::time::timeout(2 * REQUEST_TIMEOUT, get).await.context("no answer in time")?.map_err(name_clock)
 }
 
+/// Whether a server of the cluster with these CAs still accepts a certificate, and so counts its holder as a member.
+///
+/// # Errors
+/// When the server does not answer in time, is of another cluster, or fails.
+pub async fn accepts_certificate(
+    server: &ServerUrl,
+    ca: &str,
+    identity: &pki::Identity,
+) -> anyhow::Result<bool> {
+    let mut config = joining_config(server)?;
+    config.root_cert = Some(pki::ders_of_pem(ca)?);
+    config.auth_info = transport::auth_info(identity);
+    match trusted(&transport::client(config)?).await {
+        Err(error) if status(&error) == Some(401) => Ok(false),
+        answer => answer.map(|_| true),
+    }
+}
+
 /// The CAs that the server trusts, the signing one last.
 async fn trusted(client: &Client) -> anyhow::Result<String> {
     let request = http::Request::get(format!("{CA_PATH}?trusted=1")).body(Vec::new())?;
@@ -265,6 +309,12 @@ fn name_clock(error: anyhow::Error) -> anyhow::Error {
     let is_about_time =
         ["certificate expired", "certificate not valid yet"].iter().any(|words| text.contains(words));
     if is_about_time { clocks_differ() } else { error }
+}
+
+/// Whether rustls has refused the server's certificate for its issuer, which also reaches here only as text.
+fn is_of_other_ca(error: &anyhow::Error) -> bool {
+    let text = format!("{error:#}");
+    ["UnknownIssuer", "BadSignature"].iter().any(|words| text.contains(words))
 }
 
 fn clocks_differ() -> anyhow::Error {

@@ -72,6 +72,16 @@ fn a_node_that_never_joined_needs_a_token() {
 /// Starts a server that signs for the bearer of `token` or of a certificate, and returns its URL. At other paths it
 /// answers with the fingerprint of the client's certificate.
 async fn signer(authority: Authority, token: &str) -> String {
+    signer_with(authority, token, PathBuf::new()).await
+}
+
+fn is_newcomer(head: &http::request::Parts, body: &[u8]) -> bool {
+    let asked: Value = serde_json::from_slice(body).unwrap_or_default();
+    asked["certificate"].is_null()
+        && (head.uri.path() != NODE_PATH || head.headers.contains_key("authorization"))
+}
+
+async fn signer_with(authority: Authority, token: &str, deleted: PathBuf) -> String {
     let own = Leaf { addresses: vec![[127, 0, 0, 1].into()], usage: Usage::Server, ..leaf() };
     let own = authority.issue(&own, SystemTime::now()).unwrap();
     let mut roots = rustls::RootCertStore::empty();
@@ -95,13 +105,19 @@ async fn signer(authority: Authority, token: &str) -> String {
         while let Ok((stream, _)) = listener.accept().await {
             let Ok(stream) = tls.accept(stream).await else { continue };
             let peer = stream.get_ref().1.peer_certificates().map(|chain| pki::sha256_fingerprint(&chain[0]));
-            let (authority, bearer, peer) = (&authority, bearer.as_str(), &peer);
+            let (authority, bearer, peer, deleted) = (&authority, bearer.as_str(), &peer, &deleted);
             let service =
                 hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| async move {
                     let (head, body) = request.into_parts();
                     let body = body.collect().await?.to_bytes();
                     if head.headers.get("authorization").is_some_and(|given| given != bearer) {
                         return Ok(http::Response::builder().status(409).body(String::new()).unwrap());
+                    }
+                    // While this file exists, the Node counts as deleted, so only a new key is signed.
+                    if deleted.exists()
+                        && (head.uri.path() == CA_PATH && peer.is_some() || !is_newcomer(&head, &body))
+                    {
+                        return Ok(http::Response::builder().status(401).body(String::new()).unwrap());
                     }
                     Ok::<_, hyper::Error>(http::Response::new(match head.uri.path() {
                         CA_PATH => authority.pem().to_owned(),
@@ -203,4 +219,63 @@ async fn a_refused_name_is_asked_for_again_with_the_token_of_a_local_server_of_t
         let node = Credentials { server_token: TokenSource::file(path("server-token")), ..node };
         assert_eq!(node.config().await.is_ok(), joins);
     }
+}
+
+#[tokio::test]
+async fn a_deleted_node_joins_again_only_with_a_token_that_it_was_given_anew() {
+    // Any test may install the provider first; all of them install the same one.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    for (is_installed, is_upgraded) in [(true, false), (true, true), (false, false), (false, true)] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        if is_upgraded {
+            joined(directory.path(), DAY);
+        }
+        let authority = || Authority::open(&path("pki"), "ca", SystemTime::now()).unwrap();
+        let token = || JoinToken::generate(&authority().fingerprint(), "node").unwrap().reveal();
+        let start = async |token: &str| {
+            let url = signer_with(authority(), token, path("deleted")).await;
+            // Forgets the server of the last start.
+            std::fs::remove_file(path("servers.json")).ok();
+            let node =
+                Credentials::new(&url, TokenSource::file(path("token")), "n1", directory.path()).unwrap();
+            let node = Credentials {
+                token_use: TokenUse::new(path(if is_installed { "token" } else { "other" })),
+                ..node
+            };
+            node.check().unwrap();
+            let client = transport::client(node.config().await.unwrap()).unwrap();
+            node.refresh(&client).await
+        };
+        let first = token();
+        std::fs::write(path("token"), &first).unwrap();
+        assert!(!start(&first).await.unwrap());
+        assert_eq!(path("token").exists(), !is_installed);
+
+        std::fs::write(path("deleted"), "").unwrap();
+        let key = std::fs::read(path("node.key")).unwrap();
+        let refusal = format!("{:#}", start(&first).await.unwrap_err());
+        assert!(refusal.contains("no longer accepts this node") && refusal.contains(WAY_BACK), "{refusal}");
+        let second = if is_installed { first } else { token() };
+        std::fs::write(path("token"), &second).unwrap();
+        assert!(start(&second).await.unwrap());
+        assert_ne!(std::fs::read(path("node.key")).unwrap(), key);
+        assert!(start(&second).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_node_without_a_token_is_told_how_to_join_a_new_cluster_or_under_a_new_name() {
+    // Any test may install the provider first; all of them install the same one.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let directory = tempfile::tempdir().unwrap();
+    let old = joined(directory.path(), DAY);
+    let renamed = Credentials { node: "n2".to_owned(), ..old.clone() }.check().unwrap_err().to_string();
+    assert!(renamed.contains("pass --node-name n1") && renamed.contains(WAY_BACK), "{renamed}");
+
+    let rebuilt = Authority::open(&directory.path().join("rebuilt"), "ca", SystemTime::now()).unwrap();
+    let url = signer(rebuilt, "").await;
+    let node = Credentials::new(&url, old.token, "n1", directory.path()).unwrap();
+    let refusal = node.refresh(&node.prober(&url.parse().unwrap()).unwrap()).await.unwrap_err().to_string();
+    assert!(refusal.contains("another CA") && refusal.contains(WAY_BACK), "{refusal}");
 }

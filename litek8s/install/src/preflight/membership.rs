@@ -38,7 +38,11 @@ pub(super) fn check(machine: &Machine, plan: &Plan, is_dry_run: bool) -> Vec<Fin
     for former in voters {
         let stored = former.witness_record(machine).and_then(|kept| Some(kept["name"].as_str()?.to_owned()));
         let name = stored.unwrap_or_else(|| former.name.clone());
-        let role = role_in_cluster(url, &tokens(machine, plan, former), &name);
+        let tokens = tokens(machine, plan, former);
+        let role = match former.witness_record(machine).filter(|_| tokens.is_empty()) {
+            Some(kept) => role_of_witness(url, &kept),
+            None => role_in_cluster(url, &tokens, &name),
+        };
         findings.extend(judge(&name, url, role, is_dry_run));
     }
     findings
@@ -95,6 +99,14 @@ fn tokens(machine: &Machine, plan: &Plan, former: &Service) -> Vec<JoinToken> {
         text.trim().parse().or_else(|_| JoinToken::short("server", text.trim())).ok()
     });
     plan.token.clone().into_iter().filter(|token| token.user() == "server").chain(kept).collect()
+}
+
+/// A witness has erased its token, but the servers refuse its certificate once it has left.
+fn role_of_witness(url: &ServerUrl, kept: &serde_json::Value) -> anyhow::Result<Option<String>> {
+    let text = |key: &str| kept[key].as_str().unwrap_or_default().to_owned();
+    let (ca, identity) = (text("ca"), pki::Identity { certificate: text("certificate"), key: text("key") });
+    let is_member = block_on(|| litek8s_client::accepts_certificate(url, &ca, &identity))?;
+    Ok(is_member.then(|| "witness".to_owned()))
 }
 
 fn role_in_cluster(url: &ServerUrl, tokens: &[JoinToken], name: &str) -> anyhow::Result<Option<String>> {
