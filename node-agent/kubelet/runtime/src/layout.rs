@@ -4,7 +4,9 @@
 //! runtime/parent.{lock,sock}          the supervisors' parent
 //! runtime/watchdog.sock               the process that holds the watchdog device
 //! runtime/self-test                   what the last successful self-test ran on
+//! runtime/oci/                        a tmpfs
 //! runtime/oci/UID.ID/                 the OCI runtime's own state
+//! runtime/oci/UID.ID.json             what the bundle's config.json links to
 //! sandboxes/UID/sandbox.json          boot id, cgroup and specification
 //! sandboxes/UID/supervisor.sock
 //! sandboxes/UID/netns                 a link to the supervisor's network namespace; earlier supervisors mount it
@@ -65,17 +67,6 @@ impl StateDir {
     /// One for all pods, because crun caches compiled seccomp filters in it.
     pub(crate) fn oci(&self) -> PathBuf {
         self.runtime().join("oci")
-    }
-
-    /// Makes the OCI runtime's directory a mount of its own.
-    pub(crate) fn mount_oci(&self) -> Result<()> {
-        let oci = self.oci();
-        if litek8s_volume::mount::is_mount_point(&oci)
-            .map_err(|error| RuntimeError::Failed(error.to_string()))?
-        {
-            return Ok(());
-        }
-        rustix::mount::mount_bind(&oci, &oci).at("mount", &oci)
     }
 
     pub(crate) fn sandboxes(&self) -> PathBuf {
@@ -147,6 +138,14 @@ impl SandboxDir {
 
     pub(crate) fn bundle(&self, id: &ContainerId) -> PathBuf {
         self.containers().join(id.as_str())
+    }
+
+    pub(crate) fn config(&self, id: &ContainerId) -> PathBuf {
+        self.bundle(id).join("config.json")
+    }
+
+    pub(crate) fn config_in_memory(&self, id: &ContainerId) -> PathBuf {
+        self.state.oci().join(format!("{}.json", self.oci_name(id)))
     }
 
     pub(crate) fn rootfs(&self, id: &ContainerId) -> PathBuf {

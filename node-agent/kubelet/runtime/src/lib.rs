@@ -29,6 +29,7 @@ mod cgroup;
 mod channel;
 mod id_range;
 mod idmap;
+mod in_memory;
 mod layout;
 mod lease_timer;
 mod oci;

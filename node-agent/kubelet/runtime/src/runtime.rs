@@ -102,9 +102,7 @@ impl Runtime {
             Arc::new(self_test::choose(&node, candidates).await.map_err(unprivileged::explain)?);
         let system = rustix::system::uname();
         let features = Features::of(&oci_runtime.version, &system.release().to_string_lossy());
-        if !node.features.get_or_init(|| features).propagates_beside_state {
-            node.state.mount_oci()?;
-        }
+        node.features.get_or_init(|| features);
         Ok(Self { config: Arc::new(config), node, oci_runtime, slots: Arc::default() })
     }
 

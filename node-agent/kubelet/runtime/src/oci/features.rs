@@ -7,8 +7,6 @@ pub(crate) struct Features {
     pub(super) default_errno: bool,
     /// The mount option `rro`.
     pub(super) recursive_read_only: bool,
-    /// Whether mounts propagate on the file system of its state. Old crun makes that one private, taking it for `/run`.
-    pub(crate) propagates_beside_state: bool,
     /// Whether it is known to join a pod's user namespace.
     pub(crate) user_namespaces: bool,
 }
@@ -21,7 +19,6 @@ impl Features {
         Self {
             default_errno: since((1, 0), (1, 1)),
             recursive_read_only: since((1, 8), (1, 1)) && major_minor(kernel) >= (5, 12),
-            propagates_beside_state: since((1, 8), (0, 0)),
             user_namespaces: since((1, 8), (1, 1)),
         }
     }

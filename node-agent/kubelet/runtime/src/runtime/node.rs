@@ -66,6 +66,7 @@ impl Node {
         raise_open_files_limit();
         let cgroups = Cgroup::namespace_root()?;
         let state = StateDir::create(&config.state_dir)?;
+        crate::in_memory::mount(&state)?;
         let program = config
             .program
             .map_or_else(std::env::current_exe, fs::canonicalize)

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::mount::MountFlags;
 
 use super::user_namespace::map_layers;
-use crate::error::{Context, Result, RuntimeError};
+use crate::error::{Context, Result, RuntimeError, missing_is_ok};
 use crate::layout::{SandboxDir, create_private_dir, remove_mount_point, remove_tree};
 use crate::oci::UserNamespace;
 use crate::{ContainerId, DiskUsage};
@@ -94,6 +94,8 @@ pub(super) fn remove(dir: &SandboxDir, id: &ContainerId) -> Result<()> {
     remove_mount_point(&dir.rootfs(id))?;
     remove_mount_point(&dir.mapped_layers(id))?;
     remove_tree(&state)?;
+    let config = dir.config_in_memory(id);
+    missing_is_ok(fs::remove_file(&config)).at("remove", &config)?;
     remove_tree(&bundle)
 }
 

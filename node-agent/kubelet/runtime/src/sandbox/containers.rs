@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Sandbox, bundle, rootfs};
 use crate::error::{Result, RuntimeError, blocking, uninterrupted};
-use crate::layout::write_json;
+use crate::in_memory;
 use crate::oci::{self, Host, PidNamespace, Placement};
 use crate::protocol::{Request, Start};
 use crate::spec::is_valid_name;
@@ -84,14 +84,21 @@ impl Sandbox {
             bundle::create(&dir, &spec.id, &spec.layers, placement.user_namespace.as_ref())?;
             let volumes = rootfs::prepare(&dir, &container)?;
             let config = oci::config(&container, &volumes, &placement, &host)?;
-            write_json(&dir.bundle(&spec.id).join("config.json"), &config)?;
+            in_memory::write_config(&dir, &spec.id, &config)?;
             cgroup.create()?;
             cgroup.set_oom_group()?;
             cgroup.limit_huge_pages(&container.huge_pages)?;
             cgroup.set_first(spec.resources)
         })
         .await?;
-        match self.change(&Request::Start(start)).await {
+        let id = start.id.clone();
+        let started = self.change(&Request::Start(start)).await;
+        if self.0.record.id_range.is_some() || self.0.record.handler.is_some() {
+            // A handler's program may have replaced the link too.
+            let dir = self.0.dir.clone();
+            drop(tokio::task::spawn_blocking(move || in_memory::move_config(&dir, &id)).await);
+        }
+        match started {
             Err(RuntimeError::Failed(message)) => Err(StartError::Start(message)),
             result => Ok(result?),
         }

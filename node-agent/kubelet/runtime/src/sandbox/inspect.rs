@@ -46,7 +46,7 @@ impl Sandbox {
     /// `None` unless the container runs. Blocks.
     pub fn started_with(&self, id: &ContainerId) -> Option<StartedWith> {
         self.ensure_running(id).ok()?;
-        let config: Value = read_json(&self.0.dir.bundle(id).join("config.json")).ok()??;
+        let config: Value = read_json(&self.0.dir.config(id)).ok()??;
         let variables =
             config["process"]["env"].as_array()?.iter().filter_map(|one| one.as_str()?.split_once('='));
         let mount = |one: &Value| Some((one["destination"].as_str()?.into(), one["source"].as_str()?.into()));

@@ -18,7 +18,7 @@ use crate::layout::{
 };
 use crate::protocol::{ParentRequest, Reply, Request, Setup};
 use crate::runtime::Node;
-use crate::{ContainerId, SandboxConfig};
+use crate::{ContainerId, SandboxConfig, in_memory};
 
 /// How long adoption waits for a supervisor's answer, and so for a container that the last agent was starting.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,11 +110,14 @@ impl Sandbox {
         } else if let Err(error) = sandbox.remove_unstarted().await {
             tracing::warn!(uid, %error, "failed to remove an unfinished container, continuing");
         }
+        for id in names(&sandbox.0.dir.containers()).unwrap_or_default() {
+            in_memory::move_config(&sandbox.0.dir, &ContainerId(id));
+        }
         Ok(Some(sandbox))
     }
 
-    /// Empties the OCI runtime's directory, unless a sandbox of this boot uses it. The runtime takes it for a tmpfs and
-    /// syncs nothing: after a power cut it would refuse the names of former containers, and load empty seccomp filters.
+    /// Empties the OCI runtime's directory, unless a sandbox of this boot uses it. What 0.4.0 has kept on the disk was
+    /// never synced: the runtime would refuse the names of former containers, and load empty seccomp filters.
     pub(crate) fn remove_stale_oci_state(node: &Node) -> Result<()> {
         for uid in names(&node.state.sandboxes())? {
             let record = read_json::<SandboxRecord>(&node.state.sandbox(&uid).record())?;

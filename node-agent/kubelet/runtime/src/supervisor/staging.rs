@@ -63,7 +63,9 @@ pub(super) fn run(
     runtime: &OsStr,
     arguments: &[OsString],
 ) -> Result<()> {
-    let path = bundle.join("config.json");
+    // The link has to stay, or the container's environment would be on the disk.
+    let link = bundle.join("config.json");
+    let path = link.canonicalize().at("resolve", &link)?;
     let mut config: Config = read_json(&path)?
         .ok_or_else(|| RuntimeError::Failed(format!("{} is missing or damaged", path.display())))?;
     if config.rest.get("linux").and_then(|linux| linux.get("uidMappings")).is_none() {
