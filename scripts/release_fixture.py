@@ -207,7 +207,9 @@ def store_repository(binary: Path, archive: Path) -> None:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as scratch:
         out = Path(scratch)
         repository, password = out / "repository", out / "password"
-        password.write_text(PASSPHRASE)
+        passphrase = out / "passphrase"
+        password.write_text("it protects nothing either")
+        passphrase.write_text(PASSPHRASE)
         run(binary, "dev", "up", "--nodes", "1")
         try:
             use_placeholder_key(binary)
@@ -216,7 +218,8 @@ def store_repository(binary: Path, archive: Path) -> None:
             kubectl("wait --for condition=Ready --timeout 120s pod/writer")
             wait_for("the volume", lambda: 'local-path-created: "true"' in kubectl("get pv --output yaml"))
             secrets = remove_secrets(CLUSTER / "server")
-            kubectl(f"create secret generic backup --namespace kube-system --from-file RESTIC_PASSWORD={password}")
+            keys = f"--from-file RESTIC_PASSWORD={password} --from-file SNAPSHOT_PASSPHRASE={passphrase}"
+            kubectl(f"create secret generic backup --namespace kube-system {keys}")
             config = {"apiVersion": "litek8s.dev/v1", "kind": "BackupConfig", "metadata": {"name": "default"}}
             spec = {"repository": str(repository), "node": "node-1"}
             kubectl("create --filename -", json.dumps(config | {"spec": spec}))
@@ -225,9 +228,10 @@ def store_repository(binary: Path, archive: Path) -> None:
         finally:
             run(binary, "dev", "down")
         restore = ["backup", "restore-server", "--repository", str(repository), "--password-file", str(password)]
-        run(binary, *restore, "--data-dir", out / "restored", "--node-name", "server")
+        run(binary, *restore, "--passphrase-file", passphrase, "--data-dir", out / "restored", "--node-name", "server")
         refuse_secrets(out / "restored", secrets)
-        run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", archive, repository.name, password.name)
+        names = [path.name for path in (repository, password, passphrase)]
+        run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", archive, *names)
 
 
 def refuse_secrets(directory: Path, pieces: list[bytes]) -> None:

@@ -106,7 +106,7 @@ spec:
                   type: boolean
             status:
               description: >-
-                The conditions Ready, BackedUp, Maintained and KeysProtected, the state, last backup and last verification of
+                The conditions Ready, BackedUp and Maintained, the state, last backup and last verification of
                 the cluster state and of each PVC, and the PVCs that are not covered. Only the server writes the status.
               type: object
               x-kubernetes-map-type: atomic

@@ -52,8 +52,8 @@ class Backups:
         [self._agent] = node.daemons("agent")
         self._measure("restic", "init", "--repo", folder / "empty")
         self.empty_repository()
-        password = f"--from-literal=RESTIC_PASSWORD={PASSWORD}"
-        node.kubectl("create", "secret", "generic", "backup", "--namespace=kube-system", password)
+        keys = f"--from-literal=RESTIC_PASSWORD={PASSWORD}", "--from-literal=SNAPSHOT_PASSPHRASE=it protects nothing"
+        node.kubectl("create", "secret", "generic", "backup", "--namespace=kube-system", *keys)
         spec = {
             "repository": str(folder / "repository"),
             "node": "node-1",

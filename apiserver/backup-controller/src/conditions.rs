@@ -3,21 +3,16 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_backup::{Reason, name_some};
-use litek8s_crds::backup::{
-    BACKED_UP, BackupConfigStatus, KEYS_PROTECTED, MAINTAINED, READY, SNAPSHOT_PASSPHRASE_KEY, State,
-    Verification,
-};
+use litek8s_crds::backup::{BACKED_UP, BackupConfigStatus, MAINTAINED, READY, State, Verification};
 use litek8s_reconcile::condition::{status_of, transition_time};
 
 use crate::cause::Cause;
-use crate::settings::Settings;
 
 /// Whether a condition holds, if that is known, and why.
 type Verdict = (Option<bool>, Cause);
 
 /// What the conditions depend on, apart from the status.
-pub(crate) struct Inputs<'a> {
-    pub(crate) settings: &'a Result<Settings, Cause>,
+pub(crate) struct Inputs {
     /// Why the repository cannot be opened.
     pub(crate) obstacle: Option<Cause>,
     /// The claims that can be backed up, including those that do not fit into the status.
@@ -28,14 +23,13 @@ pub(crate) struct Inputs<'a> {
 }
 
 /// Also sets the state of each task, and the count of claims.
-pub(crate) fn update(status: &mut BackupConfigStatus, inputs: &Inputs<'_>, now: Timestamp) {
+pub(crate) fn update(status: &mut BackupConfigStatus, inputs: &Inputs, now: Timestamp) {
     let closed = inputs.obstacle.clone().or_else(|| status.repository.failure.as_ref().map(Cause::of));
     let closed = closed.map(|cause| (Some(false), cause));
     let verdicts = [
         (READY, closed.clone().unwrap_or_else(|| ready(status))),
         (BACKED_UP, closed.unwrap_or_else(|| backed_up(status, inputs))),
         (MAINTAINED, maintained(status, inputs.is_append_only)),
-        (KEYS_PROTECTED, keys_protected(inputs.settings)),
     ];
     let condition = |(type_, (holds, Cause { reason, message })): (&str, Verdict)| {
         let holds = holds.map_or("Unknown", status_of);
@@ -65,7 +59,7 @@ fn ready(status: &BackupConfigStatus) -> Verdict {
     (Some(true), Cause::new("Opened", "the repository was opened at the last attempt"))
 }
 
-fn backed_up(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Verdict {
+fn backed_up(status: &BackupConfigStatus, inputs: &Inputs) -> Verdict {
     let claims = inputs.claims;
     if let Some(damage) = status.current_damage().filter(|damage| damage.affects_new_backups()) {
         let message = format!("backups may not restore, new ones included: {}", damage.message);
@@ -111,7 +105,7 @@ fn backed_up(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Verdict {
 
 /// Every claim that can be backed up has a backup. That may not be all claims, and it may not protect them. The condition
 /// holds nevertheless, because scripts wait for it to know that a run has succeeded, and alerts take `False` for a failure.
-fn coverage(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Cause {
+fn coverage(status: &BackupConfigStatus, inputs: &Inputs) -> Cause {
     let Inputs { claims, unsupported, .. } = inputs;
     let exposed = name_some(&status.claims_on_same_disk().cloned().collect());
     if !exposed.is_empty() {
@@ -168,27 +162,6 @@ fn read_back(verification: &Verification) -> String {
             "the current pass over its data is {}% done, and takes about {} days in all",
             u32::from(verification.portions_read) * 100 / u32::from(Verification::PORTIONS),
             days.max(2)
-        ),
-    }
-}
-
-fn keys_protected(settings: &Result<Settings, Cause>) -> Verdict {
-    match settings {
-        Err(cause) => (None, cause.clone()),
-        Ok(settings) if settings.is_passphrase_shared() => {
-            let message = format!(
-                "every node that runs a backup can read the cluster's keys and Secrets in the cluster \
-                 snapshot. To prevent this, add a {SNAPSHOT_PASSPHRASE_KEY} that differs from the password to \
-                 the backup Secret"
-            );
-            (Some(false), Cause::new("SharedPassphrase", message))
-        }
-        Ok(_) => (
-            Some(true),
-            Cause::new(
-                "OwnPassphrase",
-                "new cluster snapshots are encrypted with a separate passphrase that is not sent to the nodes",
-            ),
         ),
     }
 }

@@ -56,7 +56,7 @@ pub struct Decision {
 pub struct Start {
     /// The caller adds the ticket for another node's folder, and the server's snapshot.
     pub job: Job,
-    /// What encrypts that snapshot.
+    /// What encrypts that snapshot. Without one it is empty, and no job stores a snapshot.
     pub passphrase: Vec<u8>,
 }
 
@@ -218,7 +218,6 @@ impl Pass<'_> {
     fn finish(mut self, unsupported: usize) -> Decision {
         let obstacle = self.obstacle(&Part::Repository);
         let inputs = conditions::Inputs {
-            settings: self.settings,
             obstacle,
             claims: self.claims.len(),
             unsupported,

@@ -20,8 +20,8 @@ const MIN_UPLOAD_LIMIT: u64 = 16 << 10;
 
 pub(crate) struct Settings {
     pub(crate) repository: Repository,
-    /// Of the server's snapshot.
-    pub(crate) passphrase: Vec<u8>,
+    /// Of the server's snapshot. `None` unless it differs from the password, which nodes get.
+    pub(crate) passphrase: Option<Vec<u8>>,
     pub(crate) schedule: Schedule,
     pub(crate) zone: TimeZone,
     /// In bytes a second.
@@ -52,17 +52,9 @@ impl Settings {
         let repository = Repository::new(&spec.repository, spec.node.as_deref(), &data)
             .map_err(|failure| invalid(&failure.message))?;
         let password = repository.get(PASSWORD_KEY).unwrap_or_default().as_bytes();
-        let passphrase = data.get(SNAPSHOT_PASSPHRASE_KEY).map_or(password, Vec::as_slice).to_vec();
-        if passphrase.trim_ascii().is_empty() {
-            return Err(invalid(&format!("{SNAPSHOT_PASSPHRASE_KEY} is empty")));
-        }
+        let is_own = |text: &&Vec<u8>| ![&b""[..], password.trim_ascii()].contains(&text.trim_ascii());
+        let passphrase = data.get(SNAPSHOT_PASSPHRASE_KEY).filter(is_own).cloned();
         Ok(Self { repository, passphrase, schedule, zone, upload_limit, verify_bytes_per_day })
-    }
-
-    /// Whether the password, which nodes get, also opens the server's snapshot.
-    pub(crate) fn is_passphrase_shared(&self) -> bool {
-        let password = self.repository.get(PASSWORD_KEY).unwrap_or_default();
-        self.passphrase.trim_ascii() == password.as_bytes().trim_ascii()
     }
 }
 

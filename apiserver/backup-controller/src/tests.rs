@@ -15,7 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_backup::{Outcome, Reason, Saved, Snapshot, Tags, Task};
 use litek8s_crds::backup::{
-    ANNOTATION_REQUEST, BACKED_UP, BackupConfig, BackupConfigStatus, KEYS_PROTECTED, MAINTAINED, READY,
+    ANNOTATION_REQUEST, BACKED_UP, BackupConfig, BackupConfigStatus, MAINTAINED, READY,
 };
 use litek8s_podspec::local_path::NODE;
 use litek8s_store::{Command, Entry, Limits, ObjectKey, Precondition, Store};

@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 use litek8s_backup_controller::Summary;
-use litek8s_crds::backup::KEYS_PROTECTED;
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use litek8s_raft::Replica;
 use prometheus_client::collector::Collector;
@@ -34,8 +33,6 @@ impl Collector for BackupCollector {
 fn families(summary: Summary) -> Vec<GaugeFamily> {
     let seconds = |time: Option<Timestamp>| time.map_or(0, Timestamp::as_second);
     let labels = |claim: &str| claim.split('/').map(str::to_owned).collect::<Vec<_>>();
-    // Alerts take any condition that is false for a failure of the backups.
-    let conditions = summary.conditions.into_iter().filter(|it| it.type_ != KEYS_PROTECTED);
     vec![
         GaugeFamily {
             name: "litek8s_backup_claim_last_success_timestamp_seconds",
@@ -73,7 +70,11 @@ fn families(summary: Summary) -> Vec<GaugeFamily> {
             name: "litek8s_backup_condition",
             help: "1 for each condition of the BackupConfig",
             labels: &["condition", "status", "reason"],
-            series: conditions.map(|it| (vec![it.type_, it.status, it.reason], 1)).collect(),
+            series: summary
+                .conditions
+                .into_iter()
+                .map(|it| (vec![it.type_, it.status, it.reason], 1))
+                .collect(),
         },
     ]
 }

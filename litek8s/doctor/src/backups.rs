@@ -31,7 +31,6 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     if let Some(config) = cluster.backup_config() {
         report.findings.extend(damage(config));
         report.findings.extend(failures(config, cluster.now).into_iter().chain(stopped(config, cluster.now)));
-        report.findings.extend(exposed_keys(config));
         report.findings.extend(coverage::findings(config));
     } else if report.backups.iter().any(|it| it.last == LastBackup::None) {
         report.summarize(Area::Runtime, "no backups (run `litek8s backup init` to enable them)");
@@ -91,15 +90,6 @@ fn failures(config: &BackupConfig, now: Timestamp) -> Vec<Finding> {
         (title(config), "MaintenanceFailed", &status.maintenance),
     ];
     claims.chain(others).filter_map(failed).collect()
-}
-
-fn exposed_keys(config: &BackupConfig) -> Option<Finding> {
-    let exposed = config.condition(backup::KEYS_PROTECTED).filter(|it| it.status == "False")?;
-    let fix = format!(
-        "store that passphrase outside the cluster, run `litek8s backup run`, and then remove the server's \
-         earlier snapshots with `restic forget`. {RESTIC_SETTINGS}"
-    );
-    Some(warning(title(config), &exposed.reason, exposed.message.clone(), &fix))
 }
 
 /// A schedule that starts no run has no failure to show.
@@ -203,11 +193,8 @@ mod tests {
         let failed = json!({"failure": {"reason": "RepositoryFull"}});
         let not_ready = |reason, since| json!({"conditions": [{"type": "Ready", "status": "False", "reason": reason, "message": "", "lastTransitionTime": since}], "server": failed});
         let same_disk = json!({"lastBackup": {"snapshot": "1", "time": TIME, "onSameDisk": true}});
-        let keys = |status, reason| json!({"conditions": [{"type": "KeysProtected", "status": status, "reason": reason, "message": "", "lastTransitionTime": TIME}]});
         let damaged = |examined| json!({"repositoryID": "r", "damage": {"r": {"examined": examined, "message": "m"}}, "maintenance": {"failure": {"message": "m"}}});
         for (suspend, status, expected) in [
-            (false, keys("True", "OwnPassphrase"), ""),
-            (false, keys("False", "SharedPassphrase"), "warning BackupConfig default: SharedPassphrase"),
             (false, json!({"nextScheduleTime": TIME, "claims": {"n/db": {"pending": true}}}), ""),
             (
                 false,

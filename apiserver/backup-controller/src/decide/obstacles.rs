@@ -1,6 +1,6 @@
 //! What keeps a task from running. Such a task fails without a backoff, and is retried when the obstacle is gone.
 
-use litek8s_crds::backup::ANNOTATION_EXCLUDE;
+use litek8s_crds::backup::{ANNOTATION_EXCLUDE, SNAPSHOT_PASSPHRASE_KEY};
 use litek8s_podspec::local_path::inventory;
 
 use super::{Part, Pass};
@@ -43,8 +43,20 @@ impl Pass<'_> {
         let invalid = self.settings.as_ref().err().cloned();
         invalid
             .or_else(of_claim)
+            .or_else(|| self.server_obstacle().filter(|_| *part == Part::Server))
             .or_else(|| self.node_obstacle(&self.status.node))
             .or_else(|| closed.map(Cause::of))
+    }
+
+    /// The cluster makes up no passphrase: its owner would not have it after losing the cluster.
+    fn server_obstacle(&self) -> Option<Cause> {
+        self.settings.as_ref().ok().filter(|settings| settings.passphrase.is_none())?;
+        let message = format!(
+            "the cluster snapshot is not stored, because nodes could read the cluster's keys in it. Run \
+             `litek8s backup init` to add a {SNAPSHOT_PASSPHRASE_KEY} that differs from the password to the \
+             backup Secret and the recovery file"
+        );
+        Some(Cause::new("NoPassphrase", message))
     }
 
     fn node_obstacle(&self, name: &str) -> Option<Cause> {

@@ -101,8 +101,10 @@ impl Pass<'_> {
             (job.node, job.phase, job.start_time) = (node.to_owned(), phase.to_owned(), Some(Time(self.now)));
             let mut request = wire::Job::new(settings.repository.clone(), task);
             request.upload_limit = settings.upload_limit;
-            self.starts
-                .insert(job.id.clone(), Start { job: request, passphrase: settings.passphrase.clone() });
+            self.starts.insert(
+                job.id.clone(),
+                Start { job: request, passphrase: settings.passphrase.clone().unwrap_or_default() },
+            );
             job
         });
         for part in parts {

@@ -42,7 +42,7 @@ fn invalid_settings_start_nothing_until_they_are_corrected() {
     refused(&mut world, "create secret generic backup");
     world.secret(json!({"data": {"password": "c2VjcmV0"}}));
     refused(&mut world, "RESTIC_PASSWORD is missing");
-    world.secret(json!({"data": {"RESTIC_PASSWORD": "c2VjcmV0"}}));
+    world.secret(json!({"data": {"RESTIC_PASSWORD": "c2VjcmV0", "SNAPSHOT_PASSPHRASE": "b3du"}}));
     world.spec(json!({"schedule": "0 3 30 2 *"}));
     refused(&mut world, "spec.schedule");
     world.spec(json!({"schedule": "@daily", "timeZone": "Berlin"}));
@@ -77,17 +77,21 @@ fn the_snapshots_own_passphrase_reaches_no_node() {
 }
 
 #[test]
-fn a_passphrase_that_nodes_know_is_reported_and_stops_no_backup() {
-    // The second is the password with a line end.
-    for (passphrase, expected) in [
-        (Value::Null, "False SharedPassphrase"),
-        (json!("c2VjcmV0Cg=="), "False SharedPassphrase"),
-        (json!("b3RoZXI="), "True OwnPassphrase"),
-    ] {
+fn without_its_own_passphrase_only_the_snapshot_is_left_out_and_that_is_reported() {
+    // None, the password with a line end, and a blank one.
+    for passphrase in [Value::Null, json!("c2VjcmV0Cg=="), json!("IAo=")] {
         let mut world = World::new();
+        let backups = |world: &World| ["db", "files", ""].map(|it| world.days(it, true).len());
         world.secret(json!({"data": {"SNAPSHOT_PASSPHRASE": passphrase}}));
         world.run("1m");
-        assert_eq!([KEYS_PROTECTED, BACKED_UP].map(|it| world.condition(it)), [expected, "True BackedUp"]);
+        let conditions = [READY, BACKED_UP, MAINTAINED].map(|it| world.condition(it));
+        assert_eq!(conditions, ["True Opened", "False NoPassphrase", "True Checked"]);
+        assert_eq!(backups(&world), [1, 1, 0]);
+
+        world.secret(json!({"data": {"SNAPSHOT_PASSPHRASE": "b3RoZXI="}}));
+        world.run("1m");
+        assert_eq!(world.condition(BACKED_UP), "True BackedUp");
+        assert_eq!(backups(&world), [1, 1, 1]);
     }
 }
 

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::{NODE, on_node};
 
 const PASSWORD: &str = "the-password-of-the-repository";
+const PASSPHRASE: &str = "the passphrase of the snapshots";
 const FOLDER: &str = "/run/disk/backups";
 /// For a run and some retries.
 const TIMEOUT: Duration = Duration::from_secs(150);
@@ -58,9 +59,12 @@ async fn a_vm_backs_up_to_a_folder_behind_nat_and_names_each_mistake() -> Result
     test.configure(&json!({"repository": FOLDER, "node": "node-1"}))?;
     test.await_failure("Ready", "SecretMissing")?;
     damage::add_photo(&test)?;
+    test.secret(json!({"SNAPSHOT_PASSPHRASE": PASSWORD}))?;
+    test.await_failure("BackedUp", "NoPassphrase")?;
+    test.check_newest()?;
+    ensure!(test.snapshots("server")?.is_empty());
     test.secret(json!({}))?;
     test.await_success()?;
-    test.await_failure("KeysProtected", "SharedPassphrase")?;
     ensure!(test.metric()? > 0);
     let events = test.cluster.kubectl.ok(&["events", "--for=pvc/data"])?;
     ensure!(events.contains("BackedUp"), "{events}");
@@ -74,7 +78,7 @@ async fn a_vm_backs_up_to_a_folder_behind_nat_and_names_each_mistake() -> Result
     test.shell("test ! -e $RESTIC_REPOSITORY; mv /run/disk/away $RESTIC_REPOSITORY")?;
 
     test.check_newest()?;
-    test.check_server_snapshot(PASSWORD)?;
+    test.check_server_snapshot(PASSPHRASE)?;
     test.passed()
 }
 
@@ -125,6 +129,9 @@ impl Test {
     fn secret(&self, mut keys: Value) -> Result<()> {
         if keys["RESTIC_PASSWORD"].is_null() {
             keys["RESTIC_PASSWORD"] = json!(format!("{PASSWORD}\n"));
+        }
+        if keys["SNAPSHOT_PASSPHRASE"].is_null() {
+            keys["SNAPSHOT_PASSPHRASE"] = json!(PASSPHRASE);
         }
         let metadata = json!({"name": "backup", "namespace": "kube-system"});
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": keys});

@@ -105,4 +105,4 @@ spec:
 apiVersion: v1
 kind: Secret
 metadata: {name: backup, namespace: kube-system}
-stringData: {RESTIC_PASSWORD: PASSWORD_OF_THE_TEST}
+stringData: {RESTIC_PASSWORD: PASSWORD_OF_THE_TEST, SNAPSHOT_PASSPHRASE: the passphrase of the snapshots}

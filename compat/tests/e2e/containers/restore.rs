@@ -102,7 +102,6 @@ impl Owner {
     fn turn_backups_on(&self) -> Result<()> {
         self.run(r#"kubectl wait pv --all --timeout=2m --for=jsonpath='{.metadata.annotations.litek8s\.dev/local-path-created}'=true"#)?;
         self.run(block("Turn backups on", 0)?)?;
-        self.run("kubectl wait backupconfig/default --for=condition=KeysProtected --timeout=1m")?;
         self.run("kubectl wait backupconfig/default --for=condition=BackedUp --timeout=4m").map(drop)
     }
 

@@ -210,6 +210,10 @@ fn a_server_is_restored_from_a_releases_repository() -> Result<()> {
         ] {
             let mut command = Command::new(litek8s_compat::litek8s()?);
             command.args(line.split(' ')).args(["--repository", "repository", "--node-name", "server"]);
+            // Up to 0.4.0, the password could encrypt the snapshot too.
+            if directory.path().join("passphrase").exists() {
+                command.args(["--passphrase-file", "passphrase"]);
+            }
             let output = command.args(["--data-dir", restored]).current_dir(&directory).output()?;
             ensure!(output.status.success(), "{output:?}");
             let token = fs::read_to_string(directory.path().join(restored).join("server-token"))?;

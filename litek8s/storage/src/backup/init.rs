@@ -57,7 +57,6 @@ impl Init {
         let (repository, node) = self.location(objects.config.as_ref(), &nodes)?;
         let stored = objects.secret.as_ref().map(|secret| credentials::from_secret(&repository, secret));
         let inputs = Inputs {
-            is_set_up: objects.config.is_some(),
             stored: stored.transpose()?,
             file: self.existing_file(&objects.cluster)?,
             environment: credentials::from_environment(&repository),
@@ -78,7 +77,7 @@ impl Init {
         let exists = check_repository(&jobs, &file).await?;
         save(&self.recovery_file, &file, inputs.file.as_ref())?;
         // Whether a vanished repository may be created again is for the controller to decide.
-        if !exists && !inputs.is_set_up {
+        if !exists && objects.config.is_none() {
             jobs.run_anywhere(Task::Open { init: true }, "creating the repository").await?;
             outln!("created the repository {}", file.repository);
         }

@@ -8,8 +8,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_backup::name_some;
 use litek8s_crds::backup::{
-    ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, KEYS_PROTECTED, NAME, READY,
-    Task,
+    ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, NAME, READY, Task,
 };
 use litek8s_daemon::errln;
 use litek8s_daemon::output::{Format, Output, describe_size};
@@ -56,9 +55,6 @@ impl Run {
         drop(meter);
         if let Some(ready) = config.condition(READY).filter(|ready| ready.status == "False") {
             bail!("{}", ready.message);
-        }
-        if let Some(exposed) = config.condition(KEYS_PROTECTED).filter(|it| it.status == "False") {
-            errln!("warning: {}", exposed.message);
         }
         report(&config.status.unwrap_or_default(), &claims, self.output.format)
     }

@@ -7,7 +7,7 @@ use litek8s_compat::{Background, eventually, within};
 use litek8s_lab::{Layout, Member, Role};
 use serde_json::{Value, json};
 
-use super::{FOLDER, NODE, PASSWORD, TIMEOUT, Test, WORKLOAD};
+use super::{FOLDER, NODE, PASSPHRASE, PASSWORD, TIMEOUT, Test, WORKLOAD};
 
 const REFERENCE: &str = include_str!("../../../../../docs/reference/backups.md");
 const SECOND: Member = Member::Node(2);
@@ -28,7 +28,7 @@ async fn new_keys_are_not_stored_under_a_passphrase_that_a_lost_machine_knew() -
         status["conditions"].to_string().contains("a revoked machine knew")
     })?;
     test.check_newest()?;
-    test.check_server_snapshot(PASSWORD)?;
+    test.check_server_snapshot(PASSPHRASE)?;
     ensure!(test.snapshots("server")?.len() == 1);
 
     test.secret(json!({"SNAPSHOT_PASSPHRASE": "known to no lost machine"}))?;
@@ -291,7 +291,7 @@ impl Test {
         self.await_success()?;
         ensure!(self.snapshots("complete")?.len() == 2);
         self.check_newest()?;
-        self.check_server_snapshot(PASSWORD)?;
+        self.check_server_snapshot(PASSPHRASE)?;
         self.shell("restic check --read-data")?;
         self.passed()
     }

@@ -8,8 +8,6 @@ use crate::repository::recovery_file::{RecoveryFile, Values, passphrase_in};
 
 #[derive(Default)]
 pub(super) struct Inputs {
-    /// Whether the cluster has a BackupConfig.
-    pub(super) is_set_up: bool,
     /// The cluster's Secret.
     pub(super) stored: Option<Values>,
     /// This cluster's recovery file.
@@ -36,9 +34,9 @@ impl Inputs {
         if !secret.contains_key(PASSWORD_KEY) {
             secret.insert(PASSWORD_KEY.to_owned(), generate()?);
         }
-        // The owner of a working setup without a passphrase expects the password to open the next snapshot too.
-        let may_add = !self.is_set_up || self.stored.is_none();
-        if self.new_passphrase || may_add && !secret.contains_key(SNAPSHOT_PASSPHRASE_KEY) {
+        // The cluster stores no snapshot under a passphrase that nodes get.
+        let value = |key: &str| secret.get(key).map_or("", |value| value.trim());
+        if self.new_passphrase || ["", value(PASSWORD_KEY)].contains(&value(SNAPSHOT_PASSPHRASE_KEY)) {
             secret.insert(SNAPSHOT_PASSPHRASE_KEY.to_owned(), generate()?);
         }
         let of_file = self
@@ -89,17 +87,23 @@ mod tests {
         assert_eq!(merged(&inputs), "a b;");
         inputs.stored = Some(values("a b"));
         assert_eq!(merged(&inputs), "a b;");
-        inputs.is_set_up = true;
-        assert_eq!(merged(&inputs), "a b;");
     }
 
     #[test]
     fn a_working_setup_changes_only_on_request() {
-        let (stored, environment) = (Some(values("a")), values("x y"));
-        let mut inputs = Inputs { is_set_up: true, stored, environment, ..Inputs::default() };
-        assert_eq!(merged(&inputs), "a;");
+        let (stored, environment) = (Some(values("a b")), values("x y"));
+        let mut inputs = Inputs { stored, environment, ..Inputs::default() };
+        assert_eq!(merged(&inputs), "a b;");
         inputs.new_passphrase = true;
-        assert_eq!(merged(&inputs), "a new1;a");
+        assert_eq!(merged(&inputs), "a new1;b");
+    }
+
+    #[test]
+    fn a_setup_without_a_passphrase_of_its_own_gets_one() {
+        for stored in ["a", "a a"] {
+            let inputs = Inputs { stored: Some(values(stored)), ..Inputs::default() };
+            assert_eq!(merged(&inputs), "a new1;a");
+        }
     }
 
     #[test]
@@ -113,7 +117,7 @@ mod tests {
     #[test]
     fn every_earlier_passphrase_stays_in_the_file() {
         let (stored, file) = (Some(values("a d")), file("a c", &["b", "d"]));
-        let mut inputs = Inputs { is_set_up: true, stored, file, ..Inputs::default() };
+        let mut inputs = Inputs { stored, file, ..Inputs::default() };
         assert_eq!(merged(&inputs), "a d;c b");
         inputs.new_passphrase = true;
         assert_eq!(merged(&inputs), "a new1;d c b");

@@ -90,9 +90,9 @@ async fn the_commands_for_backups_end_their_findings() -> Result<()> {
             r#"kubectl patch -n kube-system secret backup -p '{{"data":{{"SNAPSHOT_PASSPHRASE":{value}}}}}'"#
         )
     };
-    owner.run(&passphrase("null"))?;
-    let separate = passphrase(r#""YSBzZXBhcmF0ZSBwYXNzcGhyYXNl""#);
-    owner.fix_with("SharedPassphrase", |commands| format!("{separate}; {}", commands[0]))?;
+    owner.run(&format!("{}; ! litek8s backup run", passphrase("null")))?;
+    owner.run("litek8s backup init")?;
+    owner.run(&passphrase(r#""YSBzZXBhcmF0ZSBwYXNzcGhyYXNl""#))?;
     owner
         .fix_with("RecoveryFileOutdated", |commands| commands[0].replace("FILE", "litek8s-recovery.yaml"))?;
 
