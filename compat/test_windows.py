@@ -236,7 +236,6 @@ def administration(laptop):
     summary = run(laptop.cluster.binary, "server", "snapshot", "verify", *on_linux).rpartition(": ")[2]
     laptop.type(f"server snapshot verify {file}", summary)
 
-    laptop.type("secrets-encrypt enable")
     laptop.type("secrets-encrypt rotate")
     laptop.type("secrets-encrypt status", "server-3")
     laptop.type("certificate check", r"node +node-1 .* ok")

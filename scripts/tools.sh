@@ -122,6 +122,7 @@ debian_packages() {
         have /usr/lib/cni/ipvlan || missing+=(containernetworking-plugins)
         have ipset || missing+=(ipset)
         have mkfs.btrfs || missing+=(btrfs-progs)
+        have systemd-creds || missing+=(systemd)
         have mke2fs || missing+=(e2fsprogs)
         have /usr/libexec/virtiofsd || grep -qs '^1[12]\.' /etc/debian_version || missing+=(virtiofsd)
     fi
@@ -324,6 +325,20 @@ nfs_programs() {
     cp -L "$all"/usr/lib/*/libwrap.so.0 "$scratch/nfs/lib"
     cp "$all"/etc/{netconfig,protocols,services} "$scratch/nfs/etc"
     mv "$scratch/nfs" .tools/nfs
+}
+
+# The virtual machine's TPM, and the libraries with which systemd-creds uses one. Unpacked, for they would add udev rules.
+software_tpm() {
+    [ -e .tools/tpm ] && return 0
+    say "downloading swtpm"
+    local all=$scratch/tpm-packages package packages
+    mkdir -p "$all" "$scratch/tpm"
+    mapfile -t packages < <(apt-cache depends --recurse --important swtpm tpm2-tools |
+        grep -E '^(swtpm|libtpms|libtss2|libjson-glib|libfuse)')
+    (cd "$all" && apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}")
+    for package in "$all"/*.deb; do dpkg-deb -x "$package" "$all"; done
+    find "$all" \( -name 'lib*.so.*' -o -path '*/bin/swtpm' \) -exec cp -a -t "$scratch/tpm" {} +
+    mv "$scratch/tpm" .tools/tpm
 }
 
 # With several processors, QEMU before 8.1 can keep a stale translation of code that the guest's kernel has patched, and
@@ -728,7 +743,7 @@ test | vm)
     debian_kernel
     apparmor_parser
     port_mapper
-    [ "$1" != vm ] || { recent_qemu; nfs_programs; reference_tunnel; python3 scripts/images.py busybox; }
+    [ "$1" != vm ] || { recent_qemu; nfs_programs; software_tpm; reference_tunnel; python3 scripts/images.py busybox; }
     ;;
 bench | upstream)
     python3 scripts/images.py busybox

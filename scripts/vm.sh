@@ -90,6 +90,8 @@ if [ "$target" = e2e ]; then
     bring "$(pwd -P)/.tools/bin/wireguard-go"
     bring "$(pwd -P)/compat/laptop.sh"
     for plugin in ipvlan static dhcp; do bring "/usr/lib/cni/$plugin"; done
+    bring /usr/bin/systemd-creds
+    cp -a .tools/tpm/libtss2* "$root/usr/lib"
     bring /usr/bin/python3
     # What Python and zbarimg load at run time.
     (cd / && cp -a --parents usr/lib/python3.* usr/lib/*/ImageMagick-*/modules-*/coders/pnm.* "$root")
@@ -111,6 +113,15 @@ install scripts/vm-init.sh "$root/init"
 echo "--test-threads 1 $*" >"$root/arguments"
 (cd "$root" && find . | cpio -o -H newc --quiet) >"$scratch/initramfs"
 
+devices=()
+if [ "$target" = e2e ]; then
+    # It ends with QEMU's connection, or else with the time limit.
+    LD_LIBRARY_PATH=$PWD/.tools/tpm timeout "$patience" .tools/tpm/swtpm socket --tpm2 --terminate \
+        --tpmstate "dir=$scratch" --ctrl "type=unixio,path=$scratch/tpm" &
+    for _ in $(seq 300); do [ -S "$scratch/tpm" ] || sleep 0.1; done
+    devices+=(-chardev "socket,id=swtpm,path=$scratch/tpm" -tpmdev "emulator,id=tpm,chardev=swtpm" -device "tpm-tis,tpmdev=tpm")
+fi
+
 say "booting"
 status=0
 # The guest reads the host's TSC. On a busy host it can miscalibrate that twentyfold, so it is told the rate.
@@ -120,7 +131,7 @@ tsc=$(awk '/^bogomips/ { printf "tsc_early_khz=%d", $3 * 500; exit }' /proc/cpui
 # With ERMS it clears pages byte by byte, and with `init_on_alloc` it clears more of them.
 # FSRM goes with ERMS, because Linux 6.1 hangs at boot on a processor that has only FSRM.
 timeout --foreground "$patience" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off,erms=off,fsrm=off -smp "$processors" -m "$memory" \
-    -nodefaults -no-reboot -display none -serial stdio -serial "file:$scratch/said" \
+    -nodefaults -no-reboot -display none -serial stdio -serial "file:$scratch/said" "${devices[@]}" \
     -kernel "$vm/boot/vmlinuz-$release" -initrd "$scratch/initramfs" \
     -append "console=ttyS0 quiet no_timer_check tsc=reliable $tsc norandmaps init_on_alloc=0 mitigations=off loglevel=5 panic=-1" </dev/null | sed -u 's/\r$//' | tee "$vm/console.log" || status=$?
 [ "$status" != 124 ] || die "the machine did not end within $patience s: $vm/console.log"

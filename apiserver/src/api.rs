@@ -118,6 +118,11 @@ impl Api {
         self.heartbeats.to_controllers.clone()
     }
 
+    /// The key with which the node in this process encrypts the Secrets that it saves.
+    pub fn node_key(&self) -> tokio::sync::watch::Receiver<Option<[u8; 32]>> {
+        self.encryption.as_ref().map_or_else(|| tokio::sync::watch::channel(None).1, Encryption::node_key)
+    }
+
     /// The namespaces in which Pod Security allows any pod although they have no label; `None` if that is all of them.
     pub fn privileged_namespaces(&self) -> Option<Vec<String>> {
         self.hardening.admission.pod_security.privileged_namespaces().map(<[String]>::to_vec)

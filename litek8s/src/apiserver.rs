@@ -127,11 +127,13 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
 
     // Each ends the other. The agent stops first, because it may have VIPs to hand over through the API.
     let agent_ended = CancellationToken::new();
+    let server_key = server.api().node_key();
     let keeping = async {
         let _then = agent_ended.clone().drop_guard();
         agent::Builder::new(node)
             .components(components)
             .readiness(node_readiness)
+            .server_key(server_key)
             .run(shutdown.clone())
             .await
             .context("the agent of --node-dir failed")

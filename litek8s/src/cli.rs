@@ -80,7 +80,7 @@ pub(crate) enum Command {
     /// List and remove servers, save and restore cluster snapshots, and recover from a lost quorum
     #[command(subcommand, mut_subcommand("list", with_output))]
     Server(Server),
-    /// Show, enable and rotate the encryption of Secrets at rest
+    /// Show the encryption of Secrets at rest, and rotate its keys
     #[command(subcommand, mut_subcommand("status", with_output))]
     SecretsEncrypt(litek8s_cluster::encryption::command::SecretsEncrypt),
     /// Manage join tokens: create temporary tokens, and rotate the permanent ones

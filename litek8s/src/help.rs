@@ -177,6 +177,9 @@ pub(crate) fn pointer(arguments: &[OsString]) -> Option<&'static str> {
              its kubeconfig"
         }
         ("token", Some("generate")) => "`litek8s token create` creates a token",
+        ("secrets-encrypt", Some("enable")) => {
+            "a cluster turns encryption on by itself; `litek8s secrets-encrypt status` shows it"
+        }
         ("secrets-encrypt", Some("prepare" | "reencrypt" | "rotate-keys")) => {
             "`litek8s secrets-encrypt rotate` does all steps of a rotation"
         }

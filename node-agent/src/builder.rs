@@ -2,6 +2,8 @@
 
 use futures::future::BoxFuture;
 use litek8s_daemon::serve::Readiness;
+use litek8s_kubelet::node_key::ServerKey;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{ComponentOptions, Options, PodOptions, RuntimeOption};
@@ -12,13 +14,14 @@ pub struct Builder {
     options: Options,
     components: ComponentOptions,
     readiness: Readiness,
+    server_key: ServerKey,
 }
 
 impl Builder {
     /// An agent with these flags.
     pub fn new(options: Options) -> Self {
         let components = ComponentOptions::only(PodOptions::new(RuntimeOption::None));
-        Self { options, components, readiness: Readiness::new("") }
+        Self { options, components, readiness: Readiness::new(""), server_key: watch::channel(None).1 }
     }
 
     /// Also runs the components that `components` switches on. To run pods, the program's `main` must begin with
@@ -32,6 +35,11 @@ impl Builder {
         Self { readiness, ..self }
     }
 
+    /// Encrypts the Secrets that the node saves with this key of its machine's server, instead of a key of its own.
+    pub fn server_key(self, server_key: ServerKey) -> Self {
+        Self { server_key, ..self }
+    }
+
     /// Keeps this node configured as the API's objects demand, until `shutdown`. The configuration stays in the kernel
     /// after that, so traffic continues.
     ///
@@ -40,6 +48,12 @@ impl Builder {
     /// another agent runs on this node. An unreachable API is not an error.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         self.readiness.unready("the agent is starting");
-        Box::pin(crate::run::run_or_cleanup(self.options, self.components, self.readiness, shutdown))
+        Box::pin(crate::run::run_or_cleanup(
+            self.options,
+            self.components,
+            self.readiness,
+            self.server_key,
+            shutdown,
+        ))
     }
 }

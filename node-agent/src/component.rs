@@ -53,6 +53,8 @@ pub(crate) struct Context<'a> {
     pub(crate) readiness: Readiness,
     /// Becomes true when the machine shuts down, before the components are told to end. See [`Component::drain`].
     pub(crate) stopping: watch::Receiver<bool>,
+    /// Encrypts the Secrets that the node saves.
+    pub(crate) key: litek8s_kubelet::node_key::NodeKey,
 }
 
 /// One job of the agent.

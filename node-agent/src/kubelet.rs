@@ -18,6 +18,7 @@ pub(crate) fn new(context: &Context<'_>, network: Arc<dyn PodNetwork>, dns: Clus
         dns,
         network,
         stopping: context.stopping.clone(),
+        key: context.key.clone(),
     };
     Kubelet::new(config).with_host_ips(context.addresses.clone())
 }

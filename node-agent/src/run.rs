@@ -12,6 +12,7 @@ use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_kernel::{Kernel, Netns};
 use litek8s_kubelet::Kubelet;
+use litek8s_kubelet::node_key::{NodeKey, ServerKey};
 use litek8s_policy::Enforcer;
 use litek8s_proxy::Proxy;
 use litek8s_reachability::Reachability;
@@ -134,6 +135,8 @@ async fn remove_all(options: &Options, components: &ComponentOptions) -> anyhow:
         FailureDetector::cleanup(options).await,
         Mesh::cleanup(options).await,
         Vips::cleanup(options).await,
+        // After the VIPs, which need their BGP passwords to be withdrawn.
+        NodeKey::remove(&options.state_dir).context("failed to remove the node's key"),
     ])
 }
 
@@ -141,6 +144,7 @@ pub(crate) async fn run_or_cleanup(
     options: Options,
     components: ComponentOptions,
     readiness: Readiness,
+    server_key: ServerKey,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     if options.cleanup {
@@ -149,7 +153,8 @@ pub(crate) async fn run_or_cleanup(
     let name = options.node_name()?;
     let source = options.source(&name)?;
     source.check()?;
-    lock::exclusively(Box::pin(start(&options, &components, &name, source, readiness, shutdown))).await
+    lock::exclusively(Box::pin(start(&options, &components, &name, source, readiness, server_key, shutdown)))
+        .await
 }
 
 async fn start(
@@ -158,6 +163,7 @@ async fn start(
     name: &str,
     source: Source,
     readiness: Readiness,
+    server_key: ServerKey,
     signal: CancellationToken,
 ) -> anyhow::Result<()> {
     if signal.run_until_cancelled(litek8s_daemon::mounts::wait(&options.state_dir)).await.is_none() {
@@ -181,6 +187,7 @@ async fn start(
         addresses_in_use: addresses.in_use(),
         reachability: reachability.subscribe(),
         probes: ProbeResults::default(),
+        key: NodeKey::new(client.clone(), &options.state_dir, server_key, options.mode() == Mode::Standalone),
         client,
         metrics: Metrics::default(),
         readiness,

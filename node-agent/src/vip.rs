@@ -157,7 +157,8 @@ impl Vips {
         };
         inputs.push(api.run().boxed());
         let peers = last.as_ref().map(|last| last.bgp_peers.clone()).unwrap_or_default();
-        let peers = bgp::PeerSource::new(client.clone(), options.agent_namespace.clone(), peers);
+        let peers =
+            bgp::PeerSource::new(client.clone(), options.agent_namespace.clone(), context.key.clone(), peers);
         let (handover, tasks) = handover::HandoverTasks::open(&Netns::current()?)?;
         inputs.extend(tasks);
         let (bypass, probes) = bypass::BypassCheck::new(client.clone());

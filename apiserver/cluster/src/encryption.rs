@@ -2,7 +2,8 @@
 //!
 //! Every member encrypts its own files with a key of its own, which never leaves it. Objects in memory, messages between
 //! servers and backups are as they are without encryption. So no key has to be distributed, and members of different
-//! versions or key generations work together.
+//! versions or key generations work together. In a cluster from before encryption, the leader asks for the first generation
+//! once every member has answered.
 //!
 //! ```text
 //! secrets-encrypt rotate ─► any server ─► generation N in a ConfigMap ─► each server: new key, new files, old key deleted
@@ -12,6 +13,7 @@
 mod cluster;
 pub mod command;
 mod disk;
+mod exposure;
 mod keys;
 mod snapshot;
 
@@ -46,6 +48,10 @@ struct Report {
     error: Option<String>,
     /// The directories of stores that were set aside, which are never rewritten.
     set_aside: Vec<String>,
+    /// The path of the key file, without symbolic links.
+    key_file: String,
+    /// Whether that file is on another file system than the store. 0.4.0 does not report it.
+    is_key_apart: Option<bool>,
 }
 
 /// The encryption of one member's files. Clones share it.
@@ -58,6 +64,7 @@ struct Inner {
     /// The highest generation that the cluster has asked for.
     wanted: watch::Sender<u64>,
     error: Mutex<Option<String>>,
+    node_key: watch::Sender<Option<[u8; 32]>>,
 }
 
 impl Encryption {
@@ -70,7 +77,14 @@ impl Encryption {
         let disk = Arc::new(EncryptedDisk::open(config.open_disk()?, &config.data_dir)?);
         config.disk = Some(disk.clone());
         let (transport, wanted) = (config.transport.clone(), watch::Sender::new(0));
-        Ok(Self(Arc::new(Inner { disk, transport, wanted, error: Mutex::default() })))
+        let node_key = watch::Sender::new(disk.keyring().node_key());
+        Ok(Self(Arc::new(Inner { disk, transport, wanted, error: Mutex::default(), node_key })))
+    }
+
+    /// The key with which this machine's node encrypts the Secrets that it saves. It is derived from the member's newest
+    /// key, and so changes with each rotation.
+    pub fn node_key(&self) -> watch::Receiver<Option<[u8; 32]>> {
+        self.0.node_key.subscribe()
     }
 
     /// Like `open`, but does nothing to a directory that is not encrypted.
@@ -90,12 +104,15 @@ impl Encryption {
 
     fn report(&self) -> Report {
         let keyring = self.0.disk.keyring();
+        let (key_file, is_key_apart) = keyring.place();
         Report {
             generation: keyring.generation(),
             key: keyring.newest().map(|key| key.id_text()).unwrap_or_default(),
             complete: keyring.is_complete(),
             error: self.0.error.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             set_aside: keyring.set_aside(),
+            key_file,
+            is_key_apart,
         }
     }
 
@@ -129,6 +146,7 @@ impl Encryption {
     async fn reach(&self, generation: u64, replica: &Replica) -> io::Result<()> {
         if self.0.disk.keyring().generation() < generation {
             self.on_disk(move |disk| disk.add_key(generation)).await?;
+            self.0.node_key.send_replace(self.0.disk.keyring().node_key());
             tracing::info!(generation, "encrypting the log and the snapshot with a new key");
         }
         let keyring = self.0.disk.keyring();

@@ -38,35 +38,38 @@ pub(super) struct Upkeep {
 type Part = fn(Upkeep) -> BoxFuture<'static, ()>;
 
 /// The tasks, with their names in the logs.
-const PARTS: &[(&str, Part)] = &[
-    ("lease", |u| Box::pin(servers::keep(u.api, u.known, u.stop))),
-    ("address", |u| match u.follows_address {
-        true => Box::pin(servers::follow_address(u.api, u.known, u.stop)),
-        false => Box::pin(u.stop.cancelled_owned()),
-    }),
-    ("records", |u| Box::pin(servers::keep_records(u.api, u.pending, u.stop))),
-    ("api-vip", |u| Box::pin(servers::report_api_vips(u.api, u.stop))),
-    ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
-    ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
-    ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),
-    ("pki", |u| Box::pin(crate::pki::follow(u.api, u.stop))),
-    ("token-receipts", |u| Box::pin(crate::revocation::store_receipts(u.api, u.stop))),
-    ("node-keys", |u| Box::pin(crate::join::prune_bindings(u.api, u.stop))),
-    ("reclaim", |u| Box::pin(super::reclaim::run(u.api, u.stop))),
-    ("certificates", |u| Box::pin(u.identities.renew(u.serving, u.for_servers, u.stop))),
-    ("encryption", |u| match u.api.encryption.clone() {
-        Some(keys) => Box::pin(async move { encryption::follow(&keys, &u.api.replica, u.stop).await }),
-        None => Box::pin(u.stop.cancelled_owned()),
-    }),
-    ("other-servers", |u| match u.url {
-        Some(url) => Box::pin(servers::seek(u.api, url, u.stop)),
-        None => Box::pin(u.stop.cancelled_owned()),
-    }),
-    ("snapshots", |u| match u.schedule {
-        Some(schedule) => Box::pin(servers::take_snapshots(u.api, Some(schedule), u.stop)),
-        None => Box::pin(u.stop.cancelled_owned()),
-    }),
-];
+const PARTS: &[(&str, Part)] =
+    &[
+        ("lease", |u| Box::pin(servers::keep(u.api, u.known, u.stop))),
+        ("address", |u| match u.follows_address {
+            true => Box::pin(servers::follow_address(u.api, u.known, u.stop)),
+            false => Box::pin(u.stop.cancelled_owned()),
+        }),
+        ("records", |u| Box::pin(servers::keep_records(u.api, u.pending, u.stop))),
+        ("api-vip", |u| Box::pin(servers::report_api_vips(u.api, u.stop))),
+        ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
+        ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
+        ("front-proxy", |u| Box::pin(aggregation::renew(u.api, u.stop))),
+        ("pki", |u| Box::pin(crate::pki::follow(u.api, u.stop))),
+        ("token-receipts", |u| Box::pin(crate::revocation::store_receipts(u.api, u.stop))),
+        ("node-keys", |u| Box::pin(crate::join::prune_bindings(u.api, u.stop))),
+        ("reclaim", |u| Box::pin(super::reclaim::run(u.api, u.stop))),
+        ("certificates", |u| Box::pin(u.identities.renew(u.serving, u.for_servers, u.stop))),
+        ("encryption", |u| match u.api.encryption.clone() {
+            Some(keys) => Box::pin(async move {
+                encryption::follow(&keys, &u.api.replica, || u.api.clock.now(), u.stop).await
+            }),
+            None => Box::pin(u.stop.cancelled_owned()),
+        }),
+        ("other-servers", |u| match u.url {
+            Some(url) => Box::pin(servers::seek(u.api, url, u.stop)),
+            None => Box::pin(u.stop.cancelled_owned()),
+        }),
+        ("snapshots", |u| match u.schedule {
+            Some(schedule) => Box::pin(servers::take_snapshots(u.api, Some(schedule), u.stop)),
+            None => Box::pin(u.stop.cancelled_owned()),
+        }),
+    ];
 
 impl Upkeep {
     /// Starts all tasks. One that panics is restarted.

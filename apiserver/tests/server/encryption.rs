@@ -41,6 +41,19 @@ async fn create(client: &Client, name: &str) {
     assert_eq!(created.code, StatusCode::CREATED, "{}", created.text());
 }
 
+/// Waits until all three members have only the key of this generation.
+async fn encrypted(admin: &Client, generation: u64) {
+    for _ in 0..600 {
+        let members = admin.get(STATUS).await.json()["members"].take();
+        let reports = [0, 1, 2].map(|at| &members[at]["report"]);
+        if reports.iter().all(|report| report["generation"] == generation && report["complete"] == true) {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    }
+    panic!("not all members have reached generation {generation}");
+}
+
 /// The files below `path` that contain `needle`.
 fn search(path: &Path, needle: &[u8]) -> Vec<PathBuf> {
     if let Ok(entries) = std::fs::read_dir(path) {
@@ -86,9 +99,13 @@ async fn a_new_cluster_encrypts_from_the_start_and_does_not_start_without_its_ke
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn enabling_and_rotating_leave_nothing_behind_on_servers_and_witness() {
+async fn an_old_cluster_encrypts_by_itself_and_a_rotation_leaves_nothing_behind() {
     let flags = ["--raft-listen", "127.0.0.1:0", "--node-name"];
     let one = Running::start_over(existing(), &[&flags[..], &["s1", "--cluster-init"]].concat()).await;
+    create(&one.admin(false).await, "early").await;
+    // The leader turns encryption on within seconds, which a busy machine may have needed so far.
+    let is_plain = !plaintext(&one.path("")).is_empty();
+    assert!(is_plain || one.path("secrets-encryption/keys.json").exists(), "the search finds plain text");
     let (url, token) = (one.url(), one.path("server-token").display().to_string());
     let joining = ["s2", "--server", &url, "--token-file", &token];
     let two = Running::start_over(existing(), &[&flags[..], &joining].concat()).await;
@@ -105,10 +122,9 @@ async fn enabling_and_rotating_leave_nothing_behind_on_servers_and_witness() {
         create(&admin, name).await;
     }
     assert_eq!(admin.send(Method::DELETE, &format!("{SECRETS}/deleted"), None).await.code, StatusCode::OK);
-    assert!(!plaintext(&directories[0]).is_empty(), "the search finds what is not encrypted");
 
     tokio::select! {
-        enabled = secrets_encrypt(&two, "enable --timeout 120") => enabled.unwrap(),
+        () = encrypted(&admin, 1) => {}
         () = async {
             for number in 0..2000 {
                 create(&admin, &format!("meanwhile-{number}")).await;
@@ -137,13 +153,13 @@ async fn enabling_and_rotating_leave_nothing_behind_on_servers_and_witness() {
     };
     admin.until(STATUS, |found| own(found) == rotated).await;
     let two = Running::start_again(home, address, &["--node-name", "s2"]).await;
-    secrets_encrypt(&one, "enable --timeout 120").await.unwrap();
+    encrypted(&admin, 2).await;
     for (directory, old) in directories.iter().zip(old_keys) {
         assert_eq!([plaintext(directory), search(directory, &old)].concat(), [] as [PathBuf; 0]);
         let keys = std::fs::read_to_string(directory.join("secrets-encryption/keys.json")).unwrap();
         assert!(keys.matches("generation").count() == 1 && keys.contains(r#""generation":2"#));
     }
-    for name in ["kept", "missed"] {
+    for name in ["early", "kept", "missed"] {
         assert!(two.admin(false).await.get(&format!("{SECRETS}/{name}")).await.text().contains(MARKERS[1]));
     }
     stop.cancel();

@@ -55,6 +55,8 @@ mod recovery;
 mod resources;
 #[path = "containers/restore.rs"]
 mod restore;
+#[path = "containers/saved_secrets.rs"]
+mod saved_secrets;
 #[path = "containers/second_interface.rs"]
 mod second_interface;
 #[path = "containers/shutdown.rs"]

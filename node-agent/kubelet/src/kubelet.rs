@@ -26,6 +26,7 @@ use crate::launches::Launches;
 use crate::lookup::{Lookup, RuntimeState};
 use crate::machine::{self, signed, unsigned};
 use crate::metrics::KubeletMetrics;
+use crate::node_key::NodeKey;
 use crate::objects::Objects;
 use crate::plugins::Plugins;
 use crate::pod::PodContext;
@@ -63,6 +64,8 @@ pub struct Config {
     pub network: Arc<dyn PodNetwork>,
     /// Becomes true when the machine shuts down. All containers are stopped then.
     pub stopping: watch::Receiver<bool>,
+    /// Encrypts the Secrets that are saved for pods.
+    pub key: NodeKey,
 }
 
 /// The kubelet's role on a standalone node.
@@ -217,6 +220,9 @@ impl Kubelet {
         let root = &self.config.options.kubelet_root_dir;
         litek8s_daemon::mounts::wait(root).await;
         let limits = &self.config.options.limits;
+        // A TPM works while the runtime is tested.
+        let key =
+            (self.config.options.save_secrets && config.has_oci_runtime()).then(|| self.config.key.state());
         let runtime = Runtime::open(config).await?;
         let images = Images::open(&state_dir, client.clone(), &self.config.options.images)
             .context("failed to open the image store")?
@@ -240,7 +246,7 @@ impl Kubelet {
             tracing::warn!(%error, "failed to limit pods to the node's allocatable resources, continuing");
         }
         let (objects, network, table) = (
-            Objects::new(client.clone()).save_secrets(self.config.options.save_secrets),
+            Objects::new(client.clone()).with_key(key.unwrap_or_else(|| self.config.key.off())),
             self.config.network.clone(),
             PodTable::default(),
         );

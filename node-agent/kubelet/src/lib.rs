@@ -35,6 +35,7 @@ mod huge_pages;
 pub mod images;
 mod log_files;
 mod network;
+pub mod node_key;
 pub mod objects;
 mod plugins;
 mod probe;

@@ -17,10 +17,12 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service};
 use kube::{Api, Resource};
 use litek8s_client::{Change, Client, Selector, Subscription};
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 pub(crate) use source::{Kind, Reference, Source, Sources};
 pub(crate) use token::{Token, TokenSpec};
 
+use crate::node_key::KeyState;
 use crate::pod::Variables;
 
 /// How long a request may take.
@@ -46,18 +48,22 @@ pub struct Objects {
     client: Client,
     /// Keeps the shared watch open, so that no container's start waits for a list.
     services: Arc<Subscription<Service>>,
-    /// Whether the pods' copies on the disk may have Secrets and tokens.
-    pub(crate) saves_secrets: bool,
+    /// The key for the Secrets and tokens in the pods' copies on the disk.
+    pub(crate) key: watch::Receiver<KeyState>,
 }
 
 impl Objects {
-    /// Starts to watch Services.
+    /// Starts to watch Services. Without a key, no Secret is saved on the disk.
     pub fn new(client: Client) -> Self {
-        Self { services: Arc::new(client.watch(Selector::all())), client, saves_secrets: true }
+        Self {
+            services: Arc::new(client.watch(Selector::all())),
+            client,
+            key: watch::channel(KeyState::Off).1,
+        }
     }
 
-    pub(crate) fn save_secrets(self, saves_secrets: bool) -> Self {
-        Self { saves_secrets, ..self }
+    pub(crate) fn with_key(self, key: watch::Receiver<KeyState>) -> Self {
+        Self { key, ..self }
     }
 
     /// Fetches a Secret. `None` if it does not exist.

@@ -70,8 +70,8 @@ pub struct Options {
     /// fenced is still running when its lease expires
     #[arg(long, value_name = "PATH", value_parser = absolute)]
     pub watchdog_device: Option<PathBuf>,
-    /// Whether to store pods' Secrets and tokens on disk. If false, pods that use them cannot start
-    /// after a reboot until a server is reachable
+    /// Whether to store pods' Secrets and tokens on disk, encrypted. If false, pods that use them
+    /// cannot start after a reboot until a server is reachable
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) save_secrets: bool,
     /// Where images come from

@@ -114,6 +114,7 @@ impl Worker {
         sandbox: Option<Sandbox>,
     ) -> Self {
         let mut worker = Self { preassigned, ..Self::with(host, desired, state, sandbox) };
+        worker.volumes.objects().set_pod(worker.desired.pod.clone(), preassigned);
         worker.status = worker.desired.pod.status.clone();
         worker.adopt();
         // Eviction begins beside the workers, and must choose among all pods.

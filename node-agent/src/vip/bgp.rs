@@ -6,11 +6,13 @@ mod status;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::join_all;
 use litek8s_bgp::{Peer, Routes, Speaker};
 use litek8s_daemon::metrics::{Gauges, Metrics};
+use litek8s_kubelet::node_key::NodeKey;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -57,7 +59,7 @@ impl Bgp {
         let peers = &self.source.peers;
         let mut statuses = BTreeMap::new();
         let mut before = std::mem::take(&mut self.speakers);
-        for (name, config) in peers {
+        for (name, config) in peers.iter().filter(|(_, config)| !self.source.is_waiting_for_key(config)) {
             let own = self.routes.iter().filter(|(_, route)| config.networks.contains(&route.network));
             let routes: Routes = own.map(|(address, route)| (*address, route.attributes())).collect();
             let count = routes.len();
@@ -102,10 +104,16 @@ impl Bgp {
 }
 
 /// Withdraws the routes that an agent which has ended left with these peers.
-pub(super) async fn withdraw(peers: &Peers) {
+pub(super) async fn withdraw(peers: &Peers, state_dir: &Path) {
+    let mut peers = peers.clone();
+    if !peers.is_empty()
+        && let Some(key) = NodeKey::read(state_dir).await
+    {
+        peers.values_mut().for_each(|peer| peer.use_key(key));
+    }
     let mut withdrawals = Vec::new();
-    for (name, config) in peers {
-        let Ok(peer) = config.peer(name, peers) else { continue };
+    for (name, config) in &peers {
+        let Ok(peer) = config.peer(name, &peers) else { continue };
         withdrawals.push(async move {
             if let Err(error) = litek8s_bgp::withdraw(peer).await {
                 tracing::warn!(peer = name.as_str(), %error, "failed to withdraw BGP routes; they expire after the graceful restart time");

@@ -46,7 +46,7 @@ async fn remove_vips(kernel: &Kernel, state_dir: &Path) -> anyhow::Result<()> {
     let mut ledger = Ledger::open(state_dir);
     let known = StateFile::new(state_dir).load();
     if let Some(known) = &known {
-        bgp::withdraw(&known.saved.bgp_peers).await;
+        bgp::withdraw(&known.saved.bgp_peers, state_dir).await;
         let drained = known.saved.drains.iter().map(|drain| Op::Forget(Flow::Address(drain.vip.address())));
         log_failures(kernel.apply(&drained.collect::<Vec<_>>()).await);
     }

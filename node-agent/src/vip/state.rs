@@ -49,7 +49,7 @@ pub(crate) struct Saved {
     pub(crate) candidates: Vec<Candidate>,
     #[serde(default)]
     pub(crate) client_gateways: ClientGateways,
-    /// With their passwords.
+    /// With their passwords, encrypted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bgp_peers: Peers,
     /// The node of each gateway pod.
@@ -137,7 +137,9 @@ impl StateFile {
         let error = match self.checkpoint.load::<Stored>().transpose()? {
             Ok(mut stored) if stored.version == VERSION => {
                 let rebooted = !boot::is_same(&stored.boot, &self.boot);
-                self.given = Some(stored.clone());
+                // The next save replaces a file of 0.4.0 that has a password in plain text.
+                let is_plain = stored.saved.bgp_peers.values().any(|peer| peer.has_password());
+                self.given = (!is_plain).then(|| stored.clone());
                 if stored.saved.candidates.is_empty() {
                     stored.saved.candidates =
                         stored.saved.facts.vips.iter().cloned().map(Candidate::own).collect();

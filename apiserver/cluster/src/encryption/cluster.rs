@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
+use super::exposure::NodeReport;
 use super::{Encryption, Report};
 
 use crate::membership::config_maps;
@@ -29,7 +30,7 @@ const GENERATION: &str = "generation";
 const PREFIX: &[u8] = b"lk8s-encryption ";
 /// How long a member may take to report.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How often the leader checks whether a witness lacks the wanted generation.
+/// How often the leader checks whether a member lacks a key that only the leader can ask it for.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
@@ -46,6 +47,9 @@ pub(super) struct Survey {
     /// The generation that all members should have at least.
     pub(super) generation: u64,
     pub(super) members: Vec<Member>,
+    /// Those that run pods. A server of 0.4.0 lists none.
+    #[serde(default)]
+    pub(super) nodes: Vec<NodeReport>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,6 +70,17 @@ impl Survey {
     pub(super) fn is_complete(&self) -> bool {
         self.members.iter().all(|member| member.has_reached(self.generation))
     }
+
+    /// Whether a member does not encrypt, and was never asked to.
+    pub(super) fn is_off(&self) -> bool {
+        let mut reports = self.members.iter().filter_map(|member| member.report.as_ref());
+        self.generation == 0 && reports.any(|report| report.generation == 0)
+    }
+
+    /// A member that answers can encrypt. Until all do, the upgrade may still be undone.
+    fn may_turn_on(&self) -> bool {
+        self.is_off() && self.members.iter().all(|member| member.report.is_some())
+    }
 }
 
 fn generation(data: &Data) -> u64 {
@@ -76,7 +91,7 @@ fn generation(data: &Data) -> u64 {
 pub fn handles(method: &Method, path: &str) -> bool {
     match path.strip_prefix(ROUTE) {
         Some("") => method == Method::GET,
-        Some("/enable" | "/rotate") => method == Method::POST,
+        Some("/rotate") => method == Method::POST,
         _ => false,
     }
 }
@@ -88,13 +103,12 @@ pub async fn handle(
     now: Timestamp,
     path: &str,
 ) -> Result<Value, Status> {
-    if path.ends_with("/enable") {
-        raise(replica, now, |wanted| wanted.max(1)).await?;
-    } else if path.ends_with("/rotate") {
+    if path.ends_with("/rotate") {
         rotate(encryption, replica, now).await?;
     }
     let view = newest(replica).await?;
-    serde_json::to_value(survey(encryption, replica, &view).await).map_err(Status::internal)
+    let survey = Survey { nodes: NodeReport::all(&view), ..survey(encryption, replica, &view).await };
+    serde_json::to_value(survey).map_err(Status::internal)
 }
 
 async fn raise(replica: &Replica, now: Timestamp, next: impl Fn(u64) -> u64) -> Result<(), Status> {
@@ -115,7 +129,7 @@ pub async fn rotate(encryption: &Encryption, replica: &Replica, now: Timestamp) 
 
 /// The names of the members that do not confirm the wanted key.
 pub async fn pending(encryption: &Encryption, replica: &Replica) -> Vec<String> {
-    let Survey { generation, members } = survey(encryption, replica, &replica.view()).await;
+    let Survey { generation, members, .. } = survey(encryption, replica, &replica.view()).await;
     members.into_iter().filter(|member| !member.has_reached(generation)).map(|member| member.name).collect()
 }
 
@@ -128,7 +142,7 @@ async fn survey(encryption: &Encryption, replica: &Replica, view: &View) -> Surv
     let told = if members.iter().all(|member| member.has_reached(generation)) { generation } else { 0 };
     members.extend(join_all(witnesses.into_iter().map(|peer| ask(encryption, own, peer, told))).await);
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    Survey { generation, members }
+    Survey { generation, members, nodes: Vec::new() }
 }
 
 async fn ask(encryption: &Encryption, own: u64, peer: Peer, generation: u64) -> Member {
@@ -164,8 +178,14 @@ fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     serde_json::from_slice(bytes.strip_prefix(PREFIX)?).ok()
 }
 
-/// Keeps this server's key at the wanted generation until `stop`; on the leader also that of the witness.
-pub async fn follow(encryption: &Encryption, replica: &Replica, stop: CancellationToken) {
+/// Keeps this server's key at the wanted generation until `stop`; on the leader also that of the witness. The leader turns
+/// encryption on if it is off.
+pub async fn follow(
+    encryption: &Encryption,
+    replica: &Replica,
+    now: impl Fn() -> Timestamp,
+    stop: CancellationToken,
+) {
     let following = async {
         let mut changes = replica.listen(&config_maps());
         loop {
@@ -178,14 +198,22 @@ pub async fn follow(encryption: &Encryption, replica: &Replica, stop: Cancellati
         loop {
             tokio::time::sleep(INTERVAL).await;
             let view = replica.view();
-            let witnesses: Vec<Peer> = replica.members().into_iter().filter(|peer| peer.witness).collect();
-            let wanted = (generation(&RECORD.read(&view)), witnesses);
-            let is_due = wanted.0 > 0 && !wanted.1.is_empty() && confirmed.as_ref() != Some(&wanted);
-            if is_due
-                && replica.status().leadership.leader
-                && survey(encryption, replica, &view).await.is_complete()
-            {
+            let wanted = (generation(&RECORD.read(&view)), replica.members());
+            // Servers follow the record by themselves.
+            let needs_leader = wanted.0 == 0 || wanted.1.iter().any(|peer| peer.witness);
+            if !needs_leader || confirmed.as_ref() == Some(&wanted) || !replica.status().leadership.leader {
+                continue;
+            }
+            let survey = survey(encryption, replica, &view).await;
+            if survey.is_complete() {
                 confirmed = Some(wanted);
+            } else if survey.may_turn_on() {
+                match raise(replica, now(), |wanted| wanted.max(1)).await {
+                    Ok(()) => tracing::info!("all members can encrypt Secrets, turning that on"),
+                    Err(error) => {
+                        tracing::debug!(%error, "failed to turn on the encryption of Secrets, retrying")
+                    }
+                }
             }
         }
     };
@@ -194,5 +222,29 @@ pub async fn follow(encryption: &Encryption, replica: &Replica, stop: Cancellati
         () = following => {}
         () = telling => {}
         _ = encryption.rotate(replica) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encryption_is_turned_on_once_every_member_has_answered() {
+        for (generation, reported, expected) in [
+            (0, [Some(0), Some(0)], true),
+            (0, [Some(0), Some(1)], true),
+            (0, [Some(0), None], false),
+            (0, [Some(1), Some(1)], false),
+            (1, [Some(0), Some(0)], false),
+        ] {
+            let member = |generation: Option<u64>| Member {
+                name: String::new(),
+                report: generation.map(|generation| Report { generation, ..Report::default() }),
+                problem: None,
+            };
+            let survey = Survey { generation, members: reported.map(member).into(), nodes: Vec::new() };
+            assert_eq!(survey.may_turn_on(), expected, "{generation} {reported:?}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! `litek8s secrets-encrypt status`, `enable` and `rotate`. The cluster does the work, and goes on with it if the command
+//! `litek8s secrets-encrypt status` and `rotate`. The cluster does the work, and goes on with it if the command
 //! is interrupted.
 
 use std::time::Duration;
@@ -12,8 +12,8 @@ use litek8s_daemon::output::{Format, align};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Report;
 use super::cluster::{Member, ROUTE, Survey};
+use super::{Report, exposure};
 use crate::command::Asking;
 use crate::protocol::SERVERS_PATH;
 
@@ -24,17 +24,15 @@ const POLL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Subcommand)]
 #[non_exhaustive]
 pub enum SecretsEncrypt {
-    /// Show for each server and witness whether its Secrets are encrypted, and with which key
+    /// Show whether Secrets are encrypted, where each machine's key is, and what its disk would
+    /// reveal if it were stolen
     Status(Asking),
-    /// Turn on Secret encryption in a cluster that an earlier version created. New clusters already
-    /// have it
-    Enable(Change),
     /// Give each server and witness a new encryption key, and remove all data encrypted with the
     /// old keys
     Rotate(Change),
 }
 
-/// Flags of `litek8s secrets-encrypt enable` and `rotate`.
+/// Flags of `litek8s secrets-encrypt rotate`.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct Change {
@@ -69,10 +67,9 @@ impl SecretsEncrypt {
                 match self {
                     Self::Status(asking) => {
                         let survey = ask(&asking, Method::GET, "").await?;
-                        Ok(format.print(format!("{}{}\n", table(&survey), summary(&survey)), &survey)?)
+                        Ok(format.print(status(&survey), &survey)?)
                     }
-                    Self::Enable(change) => change.run("/enable").await,
-                    Self::Rotate(change) => change.run("/rotate").await,
+                    Self::Rotate(change) => change.run().await,
                 }
             };
             let ended = shutdown.run_until_cancelled(running).await;
@@ -82,9 +79,9 @@ impl SecretsEncrypt {
 }
 
 impl Change {
-    async fn run(&self, action: &str) -> anyhow::Result<()> {
+    async fn run(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
-        let mut survey = ask(&self.asking, Method::POST, action).await?;
+        let mut survey = ask(&self.asking, Method::POST, "/rotate").await?;
         let mut shown = Vec::new();
         loop {
             let lines: Vec<String> = table(&survey).lines().map(str::to_owned).collect();
@@ -118,12 +115,22 @@ async fn ask(asking: &Asking, method: Method, action: &str) -> anyhow::Result<Su
     serde_json::from_value(answer).context("invalid response from the server")
 }
 
+fn status(survey: &Survey) -> String {
+    let members = Vec::from_iter(survey.members.iter().map(|it| (it.name.as_str(), it.report.as_ref())));
+    let silent = survey.nodes.iter().filter(|node| node.reason.is_empty()).map(|node| node.name.as_str());
+    let mut summary = summary(survey);
+    if let names @ [_, ..] = &Vec::from_iter(silent)[..] {
+        summary += &format!("; not confirmed by the agents of {}", names.join(", "));
+    }
+    format!("{}\n{}\n{summary}\n", table(survey), exposure::table(&members, &survey.nodes))
+}
+
 fn table(survey: &Survey) -> String {
     align(survey.members.iter().map(|member| [member.name.clone(), state(member, survey.generation)]), 0)
 }
 
 fn state(member: &Member, wanted: u64) -> String {
-    let Some(Report { generation, key, complete, error, set_aside }) = &member.report else {
+    let Some(Report { generation, key, complete, error, set_aside, .. }) = &member.report else {
         return format!("unknown: {}", member.problem.as_deref().unwrap_or_default());
     };
     let mut text = match (*generation, *complete) {
@@ -149,11 +156,11 @@ fn state(member: &Member, wanted: u64) -> String {
 fn summary(survey: &Survey) -> String {
     let pending = survey.members.iter().filter(|member| !member.has_reached(survey.generation));
     let pending = pending.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
-    let is_plain = |member: &Member| member.report.as_ref().is_some_and(|report| report.generation == 0);
     if pending.is_empty() {
         "Secrets are encrypted on all members".to_owned()
-    } else if survey.generation == 0 && survey.members.iter().any(is_plain) {
-        "Secrets are not encrypted on all members: run `litek8s secrets-encrypt enable`".to_owned()
+    } else if survey.is_off() {
+        "Secrets are not encrypted yet; that begins by itself when all members are upgraded and running"
+            .to_owned()
     } else {
         format!("not confirmed by {pending}")
     }

@@ -92,6 +92,17 @@ fn fill(bytes: &mut [u8]) -> io::Result<()> {
     rand::fill(bytes).map_err(|_| io::Error::other("failed to get random bytes"))
 }
 
+#[cfg(target_os = "linux")]
+fn device(path: &Path) -> Option<u64> {
+    Some(std::os::unix::fs::MetadataExt::dev(&path.metadata().ok()?))
+}
+
+/// No member runs there.
+#[cfg(not(target_os = "linux"))]
+fn device(_: &Path) -> Option<u64> {
+    None
+}
+
 #[derive(Default, Serialize, Deserialize)]
 struct KeyFile {
     keys: Vec<Key>,
@@ -175,6 +186,17 @@ impl Keyring {
 
     pub(super) fn generation(&self) -> u64 {
         self.newest().map_or(0, |key| key.generation)
+    }
+
+    pub(super) fn node_key(&self) -> Option<[u8; 32]> {
+        self.newest().map(|key| key.derive(b"node"))
+    }
+
+    /// The real path of the key file, and whether it is on another file system than the replica's files.
+    pub(super) fn place(&self) -> (String, Option<bool>) {
+        let path = self.data_dir.join(DIRECTORY).join(FILE);
+        let devices = device(&path).zip(device(&self.data_dir.join("raft")));
+        (path.canonicalize().unwrap_or(path).display().to_string(), devices.map(|(key, data)| key != data))
     }
 
     /// Whether the replica's files need the newest key only, and hold no Secret in plaintext.

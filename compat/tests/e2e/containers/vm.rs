@@ -1,4 +1,4 @@
-//! Pods on what only the virtual machine has: cgroup v2, NFS, ipvlan, a Btrfs that may be filled, and memory that nobody else uses.
+//! Pods on what only the virtual machine has: cgroup v2, NFS, ipvlan, a TPM, a Btrfs that may be filled, and memory that nobody else uses.
 //! `scripts/vm.sh --clusters` runs these tests; anywhere else they fail before they have done anything.
 
 #[path = "vm/btrfs.rs"]
@@ -11,6 +11,8 @@ mod fencing;
 mod ipvlan;
 #[path = "vm/nfs.rs"]
 mod nfs;
+#[path = "vm/tpm.rs"]
+mod tpm;
 
 use anyhow::{Result, ensure};
 use litek8s_compat::Cluster;

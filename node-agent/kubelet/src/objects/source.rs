@@ -84,8 +84,9 @@ impl Sources {
         self.0.extend(newer.0.clone());
     }
 
-    pub(crate) fn remove_secrets(&mut self) {
-        self.0.retain(|_, source| !matches!(source, Some(Source::Secret(_))));
+    /// Removes the Secrets that exist, and returns them.
+    pub(crate) fn take_secrets(&mut self) -> Self {
+        Self(self.0.extract_if(.., |_, source| matches!(source, Some(Source::Secret(_)))).collect())
     }
 
     /// The API's answer, if there was one.

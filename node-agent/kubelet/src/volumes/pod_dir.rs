@@ -3,13 +3,14 @@
 //! ```text
 //! STATE_DIR/projected/        one tmpfs for all pods: each mount of the host slows the start of every container
 //!     UID/VOLUME/             ConfigMap, Secret, downward API and projected volumes
+//!     UID/secrets.json        the Secrets and tokens that were last fetched from the API
 //! STATE_DIR/pods/UID/
 //!     projected/VOLUME/       the same on a tmpfs of the pod's own, if an earlier release has mounted one
 //!     volumes/VOLUME/         emptyDir, image and NFS volumes
 //!     subpaths/CONTAINER/N    the subPath of the container's Nth mount
 //!     etc/                    hosts, hostname, resolv.conf
 //!     termination/ID          a container's termination message
-//!     objects.json            what was last fetched from the API
+//!     objects.json            the other objects that were last fetched, and encrypted Secrets for a boot
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -33,6 +34,8 @@ const SUB_PATHS: &str = "subpaths";
 const ETC: &str = "etc";
 const TERMINATION: &str = "termination";
 const OBJECTS: &str = "objects.json";
+/// No volume has a dot in its name.
+const SECRETS: &str = "secrets.json";
 /// The draft of an earlier release.
 const NEW_OBJECTS: &str = "objects.json.tmp";
 /// How long a removal waits for work in the pod's volumes.
@@ -46,7 +49,7 @@ pub(crate) struct Layout(pub(crate) PathBuf);
 
 impl Layout {
     /// The place of the pod's projected volumes, which is on a tmpfs when this returns. Blocks.
-    fn projected(&self) -> Result<PathBuf, DiskError> {
+    pub(super) fn projected(&self) -> Result<PathBuf, DiskError> {
         /// Two pods that both found no mount would hide each other's files.
         static MOUNTING: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
@@ -72,6 +75,17 @@ impl Layout {
 
     pub(super) fn volume(&self, name: &str) -> Result<PathBuf, String> {
         Ok(self.0.join(VOLUMES).join(label(name)?))
+    }
+
+    /// The file that keeps the pod's Secrets in memory. [`projected`](Self::projected) mounts its tmpfs. Blocks.
+    pub(super) fn secrets(&self) -> PathBuf {
+        let own = self.0.join(PROJECTED);
+        let directory = if mount::is_mount_point(&own).unwrap_or(false) { own } else { self.on_node_tmpfs() };
+        directory.join(SECRETS)
+    }
+
+    pub(super) fn uid(&self) -> &str {
+        self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
     pub(super) fn objects(&self) -> Checkpoint {
@@ -152,7 +166,7 @@ impl PodDir {
     }
 
     pub(super) fn uid(&self) -> &str {
-        self.layout.0.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+        self.layout.uid()
     }
 
     /// Whether its removal has begun.

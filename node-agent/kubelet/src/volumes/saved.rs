@@ -1,7 +1,10 @@
-//! What one pod reads from the API, with a copy on disk. After a reboot the copy starts the pod while the servers are
-//! away. It holds Secrets and tokens in the clear, in a file for root alone, unless `--save-secrets` is false.
+//! What one pod reads from the API, with a saved copy. After a reboot the copy starts the pod while the servers are away.
+//! Secrets and tokens reach the disk only encrypted, and only if the pod may start without a server.
+
+mod files;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -12,34 +15,49 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Secret, Volume};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Api;
 use litek8s_client::Client;
-use litek8s_daemon::files::private_directory;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard, watch};
 
 use super::pod_dir::blocking;
 use super::{Layout, PodDir, VolumeError, claim};
+use crate::node_key::KeyState;
 use crate::objects::{FetchError, Objects, Reference, Source, Sources, Token, get};
+use crate::offline::SavedPod;
 use crate::pod::{Variables, namespace, pod_spec};
+use files::Files;
 
 /// A file without a version has a single line.
 const VERSION: u32 = 1;
 /// How long the API is waited for when there is a copy.
 pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 
-/// The content of `objects.json`.
+/// A pod's objects. Each of its [`Files`] has a part of them in this form.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Saved {
     version: u32,
     /// The sources of volumes.
     pub(super) mounted: Sources,
-    /// The sources of variables, and pull secrets.
+    /// The sources of variables.
     fetched: Sources,
+    pull_secrets: Sources,
     pub(super) tokens: BTreeMap<String, Token>,
     /// By the name of the pod's volume.
     persistent_volumes: BTreeMap<String, Arc<PersistentVolume>>,
     service_variables: Option<Arc<Variables>>,
     runtime_handler: Option<String>,
+    /// Only in `objects.json`: another such value with Secrets and tokens, encrypted; empty if there are none. A file of
+    /// 0.4.0 lacks it, and that release reads the rest.
+    encrypted: Option<String>,
+}
+
+/// The copy that is in use.
+#[derive(Default)]
+struct Loaded {
+    saved: Saved,
+    files: Files,
+    /// That of the last write.
+    key: Option<KeyState>,
 }
 
 /// The objects of one pod.
@@ -49,7 +67,9 @@ pub(crate) struct PodObjects {
     api: Objects,
     dir: PodDir,
     /// `None` until the file was read.
-    saved: Arc<Mutex<Option<Saved>>>,
+    loaded: Arc<Mutex<Option<Loaded>>>,
+    /// The pod, and whether it was created with its `nodeName`.
+    pod: watch::Sender<Option<(Arc<Pod>, bool)>>,
     /// PersistentVolumes that have come during a write. The next one takes them all.
     unsaved_volumes: Arc<std::sync::Mutex<BTreeMap<String, Arc<PersistentVolume>>>>,
     /// Whether the pod has started, so that changes can wait for the disk.
@@ -64,7 +84,8 @@ impl PodObjects {
             client,
             api,
             dir,
-            saved: Arc::default(),
+            loaded: Arc::default(),
+            pod: watch::Sender::default(),
             unsaved_volumes: Arc::default(),
             is_synced: Arc::default(),
             is_outdated: watch::Sender::default(),
@@ -73,6 +94,11 @@ impl PodObjects {
 
     pub(super) fn api(&self) -> &Objects {
         &self.api
+    }
+
+    /// Gives what decides whether the pod may start without a server. It takes effect with the next write.
+    pub(crate) fn set_pod(&self, pod: Arc<Pod>, preassigned: bool) {
+        self.pod.send_replace(Some((pod, preassigned)));
     }
 
     /// What the variables of a container are made of: these sources, and the pod's Services.
@@ -84,7 +110,8 @@ impl PodObjects {
         let saved = self.saved().await;
         let services = async { self.api.service_variables(pod).await.map(Arc::new) };
         let services = or_saved(&self.client, services, saved.service_variables.clone());
-        let ((sources, failure), services) = tokio::join!(self.sources(pod, references, &saved), services);
+        let ((sources, failure), services) =
+            tokio::join!(self.sources(pod, references, &saved.fetched), services);
         let services = failure.map_or(services, Err)?;
         self.save(|saved| {
             saved.fetched.extend(&sources);
@@ -102,9 +129,9 @@ impl PodObjects {
         if references.is_empty() {
             return (secrets, missing);
         }
-        let (sources, _) =
-            self.sources(pod, &references.iter().cloned().collect(), &self.saved().await).await;
-        self.save(|saved| saved.fetched.extend(&sources)).await;
+        let saved = self.saved().await.pull_secrets;
+        let (sources, _) = self.sources(pod, &references.iter().cloned().collect(), &saved).await;
+        self.save(|saved| saved.pull_secrets.extend(&sources)).await;
         for reference in references {
             match sources.answer(&reference) {
                 Some(Some(Source::Secret(secret))) => secrets.push(secret.clone()),
@@ -120,7 +147,7 @@ impl PodObjects {
         pod: &Pod,
         volume: &Volume,
     ) -> Result<Arc<PersistentVolume>, String> {
-        if let Some(known) = self.lock().await.persistent_volumes.get(&volume.name) {
+        if let Some(known) = self.lock().await.saved.persistent_volumes.get(&volume.name) {
             return Ok(known.clone());
         }
         let found = claim::fetch(&self.client, pod, volume).await?;
@@ -132,7 +159,7 @@ impl PodObjects {
 
     /// Replaces a saved PersistentVolume, if the API answers soon.
     pub(super) async fn refresh_persistent_volume(&self, pod: &Pod, volume: &Volume) {
-        let is_saved = self.lock().await.persistent_volumes.contains_key(&volume.name);
+        let is_saved = self.lock().await.saved.persistent_volumes.contains_key(&volume.name);
         let request = self.client.unless_offline(claim::fetch(&self.client, pod, volume));
         if is_saved && let Ok(Some(Ok(found))) = tokio::time::timeout(FALLBACK_DELAY, request).await {
             self.save(|saved| drop(saved.persistent_volumes.insert(volume.name.clone(), found))).await;
@@ -141,7 +168,7 @@ impl PodObjects {
 
     /// Those that were fetched, by the name of the pod's volume.
     pub(crate) async fn persistent_volumes(&self) -> BTreeMap<String, Arc<PersistentVolume>> {
-        self.lock().await.persistent_volumes.clone()
+        self.lock().await.saved.persistent_volumes.clone()
     }
 
     /// The handler of the pod's RuntimeClass. It is fetched once: the class may be deleted under a pod.
@@ -174,14 +201,14 @@ impl PodObjects {
         &self,
         pod: &Pod,
         references: &BTreeSet<Reference>,
-        saved: &Saved,
+        saved: &Sources,
     ) -> (Sources, Option<FetchError>) {
         let mut requests = Vec::new();
         for reference in references {
             requests.push(or_saved(
                 &self.client,
                 self.api.source(namespace(pod), reference),
-                saved.fetched.answer(reference).cloned(),
+                saved.answer(reference).cloned(),
             ));
         }
         let (answers, mut sources, mut failure) = (join_all(requests).await, Sources::default(), None);
@@ -195,28 +222,61 @@ impl PodObjects {
     }
 
     pub(super) async fn saved(&self) -> Saved {
-        self.lock().await.clone()
+        self.lock().await.saved.clone()
     }
 
     /// Changes the copy. A pod does not wait for a full disk: the next call repeats a failed write.
     pub(super) async fn save(&self, change: impl FnOnce(&mut Saved)) {
-        let mut saved = self.lock().await;
-        let mut changed = saved.clone();
+        let mut loaded = self.lock().await;
+        let mut changed = loaded.saved.clone();
         change(&mut changed);
-        if changed != *saved || *self.is_outdated.borrow() {
-            let content = Saved { version: VERSION, ..self.for_disk(&changed) };
-            let is_synced = self.is_synced.load(Ordering::Relaxed);
-            let written = self.dir.run(move |layout| write(layout, &content, is_synced)).await;
-            if let (false, Err(error)) = (self.is_outdated.send_replace(written.is_err()), written) {
-                tracing::warn!(
-                    path = %self.dir.layout().objects().path().display(),
-                    %error,
-                    retry = true,
-                    "failed to save a pod's Secrets and ConfigMaps, retrying"
-                );
-            }
-            *saved = changed;
+        self.write(&mut loaded, changed).await;
+    }
+
+    async fn write(&self, loaded: &mut Loaded, saved: Saved) {
+        let key = if self.starts_without_server(&saved) { *self.api.key.borrow() } else { KeyState::Off };
+        if saved == loaded.saved && loaded.key == Some(key) && !*self.is_outdated.borrow() {
+            return;
         }
+        let (mut files, content) = (loaded.files.clone(), saved.clone());
+        let is_synced = self.is_synced.load(Ordering::Relaxed);
+        let write = move |layout: &Layout| (files.write(layout, content, key, is_synced), files);
+        let (written, files) = self.dir.run(write).await;
+        if let (false, Err(error)) = (self.is_outdated.send_replace(written.is_err()), written) {
+            tracing::warn!(
+                path = %self.dir.layout().objects().path().display(),
+                %error,
+                retry = true,
+                "failed to save a pod's Secrets and ConfigMaps, retrying"
+            );
+        }
+        *loaded = Loaded { saved, files, key: Some(key) };
+    }
+
+    fn starts_without_server(&self, saved: &Saved) -> bool {
+        self.pod.borrow().as_ref().is_some_and(|(pod, preassigned)| {
+            let persistent_volumes = &saved.persistent_volumes;
+            SavedPod { pod, preassigned: *preassigned, persistent_volumes }
+                .hold(self.client.node_name())
+                .is_none()
+        })
+    }
+
+    /// Brings the disk up to date with the node's key and the pod.
+    async fn refresh(&self) {
+        if !self.dir.is_removed() {
+            self.save(|_| ()).await;
+        }
+    }
+
+    /// Encrypts the copy again whenever the node's key changes. It never returns.
+    pub(crate) async fn follow_key(&self) -> Infallible {
+        let mut key = self.api.key.clone();
+        key.mark_unchanged();
+        while key.changed().await.is_ok() {
+            self.refresh().await;
+        }
+        std::future::pending().await
     }
 
     /// Returns once the file lacks a change.
@@ -225,29 +285,10 @@ impl PodObjects {
         let _ = self.is_outdated.subscribe().wait_for(|is_outdated| *is_outdated).await;
     }
 
-    fn for_disk(&self, saved: &Saved) -> Saved {
-        let mut saved = saved.clone();
-        if !self.api.saves_secrets {
-            saved.mounted.remove_secrets();
-            saved.fetched.remove_secrets();
-            saved.tokens.clear();
-        }
-        saved
-    }
-
-    /// Rewrites a file from before `--save-secrets` was turned off.
-    async fn remove_saved_secrets(&self, found: &Saved) {
-        let content = self.for_disk(found);
-        if content != *found
-            && let Err(error) = self.dir.run(move |layout| write(layout, &content, true)).await
-        {
-            tracing::warn!(path = %self.dir.layout().objects().path().display(), %error, "failed to remove a pod's saved Secrets; they stay until the pod is removed");
-        }
-    }
-
     /// Makes the copy survive a power cut, with all its later changes.
     pub(crate) async fn sync(&self) -> io::Result<()> {
-        let no_write = self.saved.lock().await;
+        self.refresh().await;
+        let no_write = self.loaded.lock().await;
         if self.is_synced.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
@@ -258,18 +299,37 @@ impl PodObjects {
 
     /// Drops the copy in memory, after the file was removed.
     pub(super) async fn forget(&self) {
-        *self.saved.lock().await = None;
+        *self.loaded.lock().await = None;
     }
 
-    async fn lock(&self) -> MappedMutexGuard<'_, Saved> {
-        let mut saved = self.saved.lock().await;
-        if saved.is_none() {
-            *saved = self.dir.run(read).await;
-            if let Some(found) = saved.as_ref().filter(|_| !self.api.saves_secrets) {
-                self.remove_saved_secrets(found).await;
+    async fn lock(&self) -> MappedMutexGuard<'_, Loaded> {
+        let mut loaded = self.loaded.lock().await;
+        if loaded.is_none() {
+            let files = self.read().await;
+            let loaded = loaded.insert(Loaded { saved: files.content(), files, key: None });
+            if loaded.files.may_be_plain() {
+                let saved = loaded.saved.clone();
+                self.write(loaded, saved).await;
             }
         }
-        MutexGuard::map(saved, Option::get_or_insert_default)
+        MutexGuard::map(loaded, Option::get_or_insert_default)
+    }
+
+    async fn read(&self) -> Files {
+        let mut files = self.dir.run(Files::read).await;
+        if files.needs_key() {
+            let mut states = self.api.key.clone();
+            let state = states.wait_for(|state| *state != KeyState::Pending).await.map(|state| *state);
+            if let Ok(KeyState::Ready(key)) = state
+                && !files.decrypt(self.dir.uid(), key)
+            {
+                tracing::warn!(
+                    uid = self.dir.uid(),
+                    "failed to decrypt a pod's saved Secrets, because the node has a new key; the pod waits for a server"
+                );
+            }
+        }
+        files
     }
 }
 
@@ -285,27 +345,5 @@ async fn or_saved<T>(
             Ok(answer.ok().flatten().and_then(Result::ok).unwrap_or(saved))
         }
         None => request.await,
-    }
-}
-
-/// A file that a power cut has damaged counts as none.
-fn read(layout: &Layout) -> Option<Saved> {
-    layout.objects().load::<Saved>().ok()?.filter(|saved| saved.version <= VERSION)
-}
-
-/// A synced write also removes the earlier versions, with their Secrets.
-fn write(layout: &Layout, saved: &Saved, is_synced: bool) -> io::Result<()> {
-    private_directory(&layout.0)?;
-    if is_synced { layout.objects().save(saved) } else { layout.objects().append(saved) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_of_version_1_is_read() {
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/4e8b520/pod");
-        assert!(read(&Layout(directory.into())).unwrap().service_variables.is_some());
     }
 }

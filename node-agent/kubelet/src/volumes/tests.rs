@@ -22,12 +22,14 @@ use tokio::sync::watch;
 
 use super::{PodVolumes, VolumeError};
 use crate::config::fixtures::{context, first, pod};
+use crate::node_key::{Key, KeyState};
 use crate::objects::Objects;
 use crate::plugins::Plugins;
 use crate::root::Root;
 
 const STATE_DIR: &str = "LITEK8S_TEST_STATE_DIR";
 const UID: &str = "00000000-0000-4000-8000-000000000000";
+const KEY: KeyState = KeyState::Ready(Key([1; 32]));
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the calling test again in a new mount namespace, where `test` gets an empty state directory.
@@ -123,13 +125,21 @@ impl Fixture {
     }
 
     fn with_uid(uid: &str, state: &Path, client: Client, pod: Pod) -> Self {
+        Self::with_key(watch::channel(KEY).1, uid, state, client, pod)
+    }
+
+    fn with_key(
+        key: watch::Receiver<KeyState>,
+        uid: &str,
+        state: &Path,
+        client: Client,
+        mut pod: Pod,
+    ) -> Self {
         let (dir, projected) = (state.join("pods").join(uid), state.join("projected").join(uid));
-        Self {
-            volumes: PodVolumes::new(client.clone(), Objects::new(client), dir.clone()),
-            pod,
-            dir,
-            projected,
-        }
+        let volumes = PodVolumes::new(client.clone(), Objects::new(client).with_key(key), dir.clone());
+        pod.spec.get_or_insert_default().node_name = Some("node-1".to_owned());
+        volumes.objects().set_pod(pod.clone().into(), false);
+        Self { pod, dir, projected, volumes }
     }
 
     /// Ends the updates as the agent's exit does. After a drop, a write that has begun would go on.
@@ -234,34 +244,103 @@ fn pod_with_secret() -> Pod {
     }))
 }
 
+/// Uses the Secret `login` as a volume and as variables, and a token. Its pull secret is `registry`.
+fn pod_with_all_secrets(server: &Server, restart_policy: &str) -> Pod {
+    server.put("secrets", "login", json!({"data": {"password": "aHVudGVyMg=="}}));
+    server.put("secrets", "registry", json!({"data": {"password": "cHVsbGluZw=="}}));
+    server.put("configmaps", "settings", json!({"data": {"a": "not-secret"}}));
+    server.put("serviceaccounts/default", "token", json!({"status": {"token": "a-signed-token"}}));
+    let sources = json!([{"secret": {"name": "login"}}, {"serviceAccountToken": {"path": "token"}}]);
+    pod(json!({
+        "restartPolicy": restart_policy,
+        "volumes": [{"name": "login", "projected": {"sources": sources}}],
+        "imagePullSecrets": [{"name": "registry"}],
+        "containers": [{"name": "c", "volumeMounts": [{"name": "login", "mountPath": "/login"}],
+            "envFrom": [{"secretRef": {"name": "login"}}, {"configMapRef": {"name": "settings"}}]}],
+    }))
+}
+
+/// Which Secrets of that pod an agent finds that starts now: of the volume, the variables and the registry, and the token.
+/// It fails if the disk has one of them in plain text.
+async fn found(key: KeyState, uid: &str, state: &Path, pod: &Pod) -> [bool; 4] {
+    let node = Fixture::with_key(watch::channel(key).1, uid, state, Client::new("node-1").0, pod.clone());
+    let saved = json!(node.volumes.objects().saved().await);
+    let secrets = [
+        ("mounted", "aHVudGVyMg"),
+        ("fetched", "aHVudGVyMg"),
+        ("pullSecrets", "cHVsbGluZw"),
+        ("tokens", "a-signed-token"),
+    ];
+    let file = text(node.dir.join("objects.json"));
+    assert!(file.contains("not-secret") && secrets.iter().all(|(_, value)| !file.contains(value)), "{file}");
+    secrets.map(|(field, value)| saved[field].to_string().contains(value))
+}
+
+fn reboot(state: &Path) {
+    remove::tree(&state.join("projected"), Mounts::Unmount).unwrap();
+}
+
+const FOR_BOOT: [bool; 4] = [true, true, false, true];
+
 #[test]
-fn without_saved_secrets_a_pod_gets_them_and_the_disk_loses_them() {
+fn the_disk_has_only_the_secrets_for_a_boot_and_those_encrypted() {
     isolated(async |state| {
         let server = Server::default();
-        server.put("secrets", "login", json!({"data": {"password": "aHVudGVyMg=="}}));
-        server.put("configmaps", "settings", json!({"data": {"a": "not-secret"}}));
-        let spec = json!({
-            "volumes": [{"name": "login", "secret": {"secretName": "login"}}],
-            "imagePullSecrets": [{"name": "login"}],
-            "containers": [{"name": "c", "volumeMounts": [{"name": "login", "mountPath": "/login"}],
-                "envFrom": [{"secretRef": {"name": "login"}}, {"configMapRef": {"name": "settings"}}]}],
-        });
-        // The last one finds the file of the first.
-        for (uid, saves) in [("uid-1", true), ("uid-2", false), ("uid-1", false)] {
-            let mut node = Fixture::with_uid(uid, state, server.client(), pod(spec.clone()));
-            let objects = Objects::new(server.client()).save_secrets(saves);
-            node.volumes = PodVolumes::new(server.client(), objects, node.dir.clone());
+        for (uid, key, restart_policy, expected) in [
+            ("uid-1", KEY, "Always", FOR_BOOT),
+            ("uid-2", KEY, "Never", [false; 4]),
+            ("uid-3", KeyState::Pending, "Always", [false; 4]),
+            // It finds the file of the first.
+            ("uid-1", KeyState::Off, "Always", [false; 4]),
+        ] {
+            let pod = pod_with_all_secrets(&server, restart_policy);
+            let node = Fixture::with_key(watch::channel(key).1, uid, state, server.client(), pod.clone());
             node.setup().await.unwrap();
             assert_eq!(text(source(&node.container().await, "/login").join("password")), "hunter2");
             assert_eq!(node.volumes.pull_secrets(&node.pod).await.len(), 1);
-            let token = serde_json::from_value(json!({"value": "a-token", "renew_at": 0})).unwrap();
-            node.volumes.objects().save(|saved| drop(saved.tokens.insert("key".to_owned(), token))).await;
-            let file = text(node.dir.join("objects.json"));
-            assert_eq!(
-                ["aHVudGVyMg", "a-token", "not-secret"].map(|it| file.contains(it)),
-                [saves, saves, true]
-            );
+            node.stop().await;
+            assert_eq!(found(KeyState::Pending, uid, state, &pod).await, [true; 4], "{uid} without a boot");
+            reboot(state);
+            assert_eq!(found(KeyState::Unavailable, uid, state, &pod).await, [false; 4], "{uid}");
+            assert_eq!(found(KEY, uid, state, &pod).await, expected, "{uid}");
         }
+    });
+}
+
+#[test]
+fn a_file_of_0_4_0_is_encrypted_and_follows_the_key() {
+    isolated(async |state| {
+        let server = Server::default();
+        let pod = pod_with_all_secrets(&server, "Always");
+        let node = Fixture::new(state, server.client(), pod.clone());
+        node.setup().await.unwrap();
+        node.container().await;
+        node.stop().await;
+        let mut plain = json!(node.volumes.objects().saved().await);
+        plain.as_object_mut().unwrap().retain(|field, _| !["encrypted", "pullSecrets"].contains(&&**field));
+        plain["version"] = json!(1);
+        fs::write(node.dir.join("objects.json"), format!("{plain}\n{plain}")).unwrap();
+        reboot(state);
+        assert_eq!(found(KeyState::Pending, "uid-1", state, &pod).await, FOR_BOOT);
+
+        let (keys, key) = watch::channel(KEY);
+        let node = Fixture::with_key(key, "uid-1", state, server.client(), pod.clone());
+        node.volumes.objects().sync().await.unwrap();
+        let (rotated, before) = (KeyState::Ready(Key([2; 32])), text(node.dir.join("objects.json")));
+        let rotation = async {
+            keys.send_replace(rotated);
+            while text(node.dir.join("objects.json")) == before {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = node.volumes.objects().follow_key() => match never {},
+            () = rotation => node.stop().await,
+        }
+        reboot(state);
+        assert_eq!(found(KEY, "uid-1", state, &pod).await, [false; 4]);
+        assert_eq!(found(rotated, "uid-1", state, &pod).await, FOR_BOOT);
     });
 }
 
@@ -335,7 +414,6 @@ fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
         let mounts = json!([{"name": "api", "mountPath": "/api"}, {"name": "data", "mountPath": "/db", "subPath": "db"}]);
         let pod = pod(json!({
             "securityContext": {"fsGroup": 2000},
-            "imagePullSecrets": [{"name": "login"}],
             "volumes": [
                 {"name": "api", "projected": {"sources": sources}},
                 {"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
@@ -356,8 +434,7 @@ fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
         remove::tree(&state.join("projected"), Mounts::Unmount).unwrap();
         let (unconnected, _driver) = Client::new("node-1");
         let node = Fixture::new(state, unconnected, pod);
-        let (secrets, setup) = tokio::join!(node.volumes.pull_secrets(&node.pod), node.setup());
-        assert_eq!((secrets.len(), setup), (1, Ok(())));
+        node.setup().await.unwrap();
         assert_eq!(node.container().await, before);
         assert_eq!(
             [text(projected.join("api/token")), text(projected.join("api/password"))],
@@ -392,16 +469,23 @@ fn a_secret_that_could_not_be_saved_outlives_a_restart_and_is_saved_later() {
         put("bmV3");
         node.until("login/password", "new").await;
         fs::remove_dir(&file).unwrap();
-        while !fs::read_to_string(&file).is_ok_and(|saved| saved.contains("bmV3")) {
+        while !file.exists() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-
         node.stop().await;
-        fs::rename(&older, &file).unwrap();
+
         let (unconnected, _driver) = Client::new("node-1");
-        let node = Fixture::new(state, unconnected, pod);
-        node.setup().await.unwrap();
-        assert_eq!(text(node.projected.join("login/password")), "new");
+        for is_boot in [true, false] {
+            if is_boot {
+                reboot(state);
+            } else {
+                fs::rename(&older, &file).unwrap();
+            }
+            let node = Fixture::new(state, unconnected.clone(), pod.clone());
+            node.setup().await.unwrap();
+            assert_eq!(text(node.projected.join("login/password")), "new");
+            node.stop().await;
+        }
     });
 }
 

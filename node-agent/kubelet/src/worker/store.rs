@@ -42,6 +42,7 @@ impl Stored {
 impl Worker {
     /// Stores the state that leads to `actions`. A failure stops nothing: on a full disk pods must still be able to end.
     pub(super) async fn store(&mut self, status: &PodStatus, actions: &[Action]) {
+        self.volumes.objects().set_pod(self.desired.pod.clone(), self.preassigned);
         let mut pod = Pod::clone(&self.desired.pod);
         pod.status = Some(status_patch::merge(pod.status.as_ref(), status));
         let saved = Box::new(Checkpoint::new(pod, self.state.clone(), self.preassigned));
@@ -85,7 +86,8 @@ impl Worker {
     pub(super) fn sync_in_background(&self) -> impl Future<Output = Done> + use<> {
         let (due, objects) = (self.stored.sync_due.clone(), self.volumes.objects().clone());
         let (pod, directory) = (self.name(), self.host.pod_dir(uid(&self.desired.pod)));
-        async move {
+        let following = objects.clone();
+        let syncing = async move {
             loop {
                 due.notified().await;
                 let directory = directory.clone();
@@ -95,6 +97,12 @@ impl Worker {
                     tracing::warn!(pod, %error, "failed to sync pod checkpoint; after a power failure, the pod may have to wait for a server");
                 }
                 tokio::time::sleep(SYNC_INTERVAL).await;
+            }
+        };
+        async move {
+            tokio::select! {
+                done = syncing => done,
+                never = following.follow_key() => match never {},
             }
         }
     }

@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use litek8s_bgp::{Password, Peer};
 use litek8s_client::{Client, Object, Selector, Subscription};
 use litek8s_crds::{BgpPeer, BgpPeerSpec, Finding, names};
+use litek8s_kubelet::node_key::{Key, KeyState, NodeKey};
 use litek8s_plan::{IPVS_INTERFACE, Observed};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::vip::fitness::finding;
 use crate::vip::index::Index;
@@ -27,7 +30,12 @@ pub(crate) struct PeerConfig {
     /// The VipNetworks whose routes it gets.
     pub(super) networks: BTreeSet<String>,
     identifier: Ipv4Addr,
+    /// Only 0.4.0 has saved it as it is.
+    #[serde(default, skip_serializing)]
     password: Option<Password>,
+    /// The password under the node's key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encrypted: Option<String>,
     /// The namespace of the Secret.
     namespace: String,
     /// The first of `sourceAddresses` that this node has.
@@ -76,6 +84,23 @@ impl PeerConfig {
         Ok(peer)
     }
 
+    pub(crate) fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    /// Decrypts a saved password, or encrypts one that is new or has another key.
+    pub(super) fn use_key(&mut self, key: Key) {
+        const OWNER: &str = "bgp";
+        let saved = self.encrypted.as_ref().and_then(|text| key.decrypt(OWNER, text));
+        let saved = saved.and_then(|json| serde_json::from_slice(&json).ok());
+        if self.password.is_none() {
+            self.password = saved;
+        } else if self.password != saved {
+            let json = serde_json::to_vec(&self.password).ok();
+            self.encrypted = json.and_then(|json| key.encrypt(OWNER, json).ok());
+        }
+    }
+
     fn address(&self) -> Option<SocketAddr> {
         let address: IpAddr = self.spec.address.parse().ok()?;
         let needs_zone = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
@@ -120,11 +145,14 @@ pub(crate) struct PeerSource {
     namespace: String,
     objects: OnDemand<BgpPeer>,
     secret: OnDemand<Secret>,
+    node_key: NodeKey,
+    /// `None` until a peer needs a password.
+    key: Option<watch::Receiver<KeyState>>,
 }
 
 impl PeerSource {
     /// `namespace` is that of the Secret.
-    pub(crate) fn new(client: Client, namespace: String, peers: Peers) -> Self {
+    pub(crate) fn new(client: Client, namespace: String, node_key: NodeKey, peers: Peers) -> Self {
         Self {
             peers,
             networks: BTreeSet::new(),
@@ -133,6 +161,8 @@ impl PeerSource {
             namespace,
             objects: OnDemand(None),
             secret: OnDemand(None),
+            node_key,
+            key: None,
         }
     }
 
@@ -144,7 +174,25 @@ impl PeerSource {
         tokio::select! {
             () = self.objects.changed() => {}
             () = self.secret.changed() => {}
+            Some(Ok(())) = OptionFuture::from(self.key.as_mut().map(watch::Receiver::changed)) => {}
         }
+    }
+
+    /// Decrypts the saved passwords, and encrypts the others for saving, once the node has its key.
+    pub(crate) fn use_key(&mut self) {
+        for peer in self.peers.values_mut().filter(|peer| peer.password.is_some() || peer.encrypted.is_some())
+        {
+            let state = *self.key.get_or_insert_with(|| self.node_key.state()).borrow_and_update();
+            if let KeyState::Ready(key) = state {
+                peer.use_key(key);
+            }
+        }
+    }
+
+    /// Whether the peer's saved password is about to be decrypted.
+    pub(super) fn is_waiting_for_key(&self, peer: &PeerConfig) -> bool {
+        let is_pending = self.key.as_ref().is_some_and(|key| *key.borrow() == KeyState::Pending);
+        is_pending && peer.password.is_none() && peer.encrypted.is_some()
     }
 
     /// Follows an index that is synced.
@@ -173,7 +221,15 @@ impl PeerSource {
                 let (identifier, namespace) = (identifier(self.client.node_name()), self.namespace.clone());
                 peers.insert(
                     name,
-                    PeerConfig { spec, networks, identifier, password: None, namespace, source: None },
+                    PeerConfig {
+                        spec,
+                        networks,
+                        identifier,
+                        password: None,
+                        encrypted: None,
+                        namespace,
+                        source: None,
+                    },
                 );
             }
         }
@@ -181,8 +237,11 @@ impl PeerSource {
         let selector = Selector::named(names::BGP_SECRET).in_namespace(&self.namespace);
         let Some(secrets) = self.secret.objects(has_password, &self.client, selector) else { return };
         let password = |key: &String| Password::new(&secrets.first()?.data.as_ref()?.get(key)?.0);
-        for peer in peers.values_mut() {
+        for (name, peer) in &mut peers {
             peer.password = peer.spec.password_key.as_ref().and_then(password);
+            // Each encryption gives another text, and would have the saved state written again.
+            let before = self.peers.get(name).filter(|_| peer.password.is_some());
+            peer.encrypted = before.and_then(|before| before.encrypted.clone());
         }
         self.peers = peers;
     }
@@ -213,4 +272,30 @@ fn is_ipv6(text: &str) -> bool {
 fn identifier(node: &str) -> Ipv4Addr {
     let [first, second, third, fourth, ..] = hash("bgp", node).to_be_bytes();
     Ipv4Addr::new(first % 126 + 1, second, third, fourth)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_password_of_0_4_0_is_saved_encrypted_and_follows_the_key() {
+        let spec = json!({"address": "192.0.2.1", "peerASN": 1, "localASN": 2, "passwordKey": "router"});
+        let plain = json!({"spec": spec, "networks": [], "identifier": "1.2.3.4", "password": b"hunter2", "namespace": "n"});
+        let mut peer: PeerConfig = serde_json::from_value(plain).unwrap();
+        let after_boot = |peer: &PeerConfig, key| {
+            let mut saved: PeerConfig = serde_json::from_value(json!(peer)).unwrap();
+            saved.use_key(key);
+            saved.password
+        };
+        for (key, other) in [(Key([1; 32]), Key([2; 32])), (Key([2; 32]), Key([1; 32]))] {
+            peer.use_key(key);
+            let saved = json!(peer);
+            peer.use_key(key);
+            assert_eq!(json!(peer), saved, "nothing has changed");
+            assert_eq!([after_boot(&peer, key), after_boot(&peer, other)], [Password::new(b"hunter2"), None]);
+        }
+    }
 }

@@ -14,6 +14,7 @@ impl Owner {
         if self.state.index.synced() {
             self.bgp.source.update(&self.state.index);
         }
+        self.bgp.source.use_key();
         self.bgp.source.choose_sources(observed);
         let is_up = |name: &String| observed.interfaces.get(name).is_some_and(|link| link.up && link.carrier);
         let usable = plan.desired.addresses.keys().filter(|key| is_up(&key.interface));

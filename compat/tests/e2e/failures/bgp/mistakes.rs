@@ -64,6 +64,8 @@ async fn each_has_a_condition_and_the_cleanup_withdraws() -> Result<()> {
         ["get", "secret", "-n=kube-system", "other", "--as=system:node:node-1", "--as-group=system:nodes"];
     ensure!(cluster.kubectl.run(&other, "")?.stderr.contains("forbidden"));
     ensure!(!std::fs::read_to_string(cluster.lab.log(Role::Agent, &NODE_1))?.contains(routers::PASSWORD));
+    let saved = std::fs::read_to_string(cluster.lab.state_dir(&NODE_1).join("last-known.json"))?;
+    ensure!(saved.contains(r#""encrypted":"#) && !saved.contains(r#""password":"#), "{saved}");
 
     let gateways = json!([{"nodeName": "node-1", "gatewayIP": "192.0.2.253"}]);
     patch(&cluster, "vipnetwork/routed", &json!({"bgp": {"nodeGateways": gateways}}))?;
