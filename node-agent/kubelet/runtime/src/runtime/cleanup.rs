@@ -60,7 +60,7 @@ pub fn cleanup(state_dir: &Path) -> Result<()> {
     if !failures.is_empty() {
         return Err(RuntimeError::Failed(failures.join("; ")));
     }
-    // It is a mount only under an old crun. One that stays is reported by the removal.
+    // A mount that stays is reported by the removal.
     let _ = rustix::mount::unmount(state.oci(), rustix::mount::UnmountFlags::DETACH);
     remove_tree(&state.sandboxes()).and_then(|()| remove_tree(&state.runtime()))
 }
