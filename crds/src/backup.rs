@@ -45,8 +45,6 @@ pub const READY: &str = "Ready";
 pub const BACKED_UP: &str = "BackedUp";
 /// The condition that the repository passed its last check, and that expired backups were removed.
 pub const MAINTAINED: &str = "Maintained";
-/// The condition that new snapshots of the server are encrypted with a passphrase that no node gets.
-pub const KEYS_PROTECTED: &str = "KeysProtected";
 
 /// Where backups go, when, and how many are kept.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource)]

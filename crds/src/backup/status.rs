@@ -19,8 +19,7 @@ pub struct BackupConfigStatus {
     /// The `resourceVersion` of the Secret. When it changes, what has failed is retried at once.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub observed_secret_version: String,
-    /// [`READY`](super::READY), [`BACKED_UP`](super::BACKED_UP), [`MAINTAINED`](super::MAINTAINED) and
-    /// [`KEYS_PROTECTED`](super::KEYS_PROTECTED).
+    /// [`READY`](super::READY), [`BACKED_UP`](super::BACKED_UP) and [`MAINTAINED`](super::MAINTAINED).
     pub conditions: Vec<Condition>,
     /// The repository that this describes; a folder as `NODE:PATH`.
     #[serde(skip_serializing_if = "String::is_empty")]
