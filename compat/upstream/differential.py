@@ -47,7 +47,10 @@ def steady(answer: Answer) -> Json:
     text = re.sub(r"kube-api-access-\w{5}", "kube-api-access", json.dumps(answer.body))
     # A LimitRange without a name is given a UUID.
     text = re.sub(r'"name": "\w{8}(-\w{4}){3}-\w{12}"', '"name": "UID"', text)
-    return json.loads(text.replace(answer.body["metadata"].get("uid") or "\0", "UID"))
+    found = json.loads(text.replace(answer.body["metadata"].get("uid") or "\0", "UID"))
+    # Only litek8s records which node ports it has allocated.
+    (found["metadata"].get("annotations") or {}).pop("litek8s.dev/allocated-node-ports", None)
+    return found
 
 
 def unequal(theirs: Json, ours: Json, path: FieldPath = ()) -> Iterator[str]:

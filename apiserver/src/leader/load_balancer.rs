@@ -1,6 +1,6 @@
 //! The controller of LoadBalancer ports, on the leader. It marks the Services that the nodes are to serve with a
 //! condition, and turns the nodes' reports into the Services' status. The nodes open the ports; they may write no
-//! Service.
+//! Service. It also has the allocated node ports recorded in Services that lack that record.
 
 mod client_address;
 mod decide;
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_crds::other_load_balancer::IngressWrites;
-use litek8s_crds::{VipConfig, names};
+use litek8s_crds::{VipConfig, names, node_ports};
 use litek8s_machinery::status::Status;
 use litek8s_store::{EventKind, GroupResource, Object, ObjectKey};
 use litek8s_workloads::Change;
@@ -131,7 +131,11 @@ impl Controller for LoadBalancers {
             now: cx.now,
         };
         let Some(decision) = self.tunnels.decide(service, decide::decide(service, &facts), cx.now) else {
-            return Work::default();
+            if node_ports::missing_annotation(service).is_none() {
+                return Work::default();
+            }
+            let (api, term, object) = (cx.api.clone(), cx.term, object.clone());
+            return Work::writing(async move { Outcome::of_update(rewrite(&api, term, &object).await) });
         };
         let (api, term, events, object) = (cx.api.clone(), cx.term, self.events.clone(), object.clone());
         let changed = decision.new_ingress(service).map(|ingress| (service.clone(), ingress));
@@ -170,6 +174,15 @@ async fn write(
         };
         events.record(&client, object, event).await;
     }
+    Ok(())
+}
+
+/// Writes a Service that 0.4.0 has stored as it is. Its strategy then records the allocated node ports.
+async fn rewrite(api: &Arc<Api>, term: u64, object: &Object) -> Result<(), Status> {
+    let served = api.registry.get("", "v1", "services").ok_or_else(Status::unknown_resource)?;
+    let user = controller_user(ACCOUNT);
+    let client = Internal { api, user: &user, manager: FIELD_MANAGER, term };
+    client.update(&served, "", served.value(object)?).await?;
     Ok(())
 }
 

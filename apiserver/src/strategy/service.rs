@@ -1,6 +1,7 @@
 //! Services: their cluster IPs and node ports, which claims make unique in the cluster, and which fields may change.
 
 mod allocate;
+mod allocated_ports;
 mod cluster_ip_sources;
 mod conflicts;
 
@@ -32,27 +33,34 @@ impl Strategy for Service {
 
     fn prepare_create(&self, cx: &WriteContext<'_>, object: &mut Value) -> Result<(), Failure> {
         object["status"] = json!({"loadBalancer": {}});
+        let named = allocated_ports::named(object);
         settle(object);
         check_addresses(object, None)?;
         allocate::addresses(cx, object)?;
-        allocate::ports(cx, object)
+        allocate::ports(cx, object)?;
+        allocated_ports::record(cx, object, &named);
+        Ok(())
     }
 
     fn prepare_update(&self, cx: &WriteContext<'_>, object: &mut Value, old: &Value) -> Result<(), Failure> {
         if !cx.subresource.is_empty() {
             return Ok(());
         }
+        let named = allocated_ports::named(object);
         carry_over(object, old);
         drop_leftovers(object, old);
         settle(object);
         check_addresses(object, Some(old))?;
         allocate::addresses(cx, object)?;
-        allocate::ports(cx, object)
+        allocate::ports(cx, object)?;
+        allocated_ports::record(cx, object, &named);
+        Ok(())
     }
 
     fn validate(&self, cx: &WriteContext<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let mut errors = conflicts::external_ips(cx, object, old.unwrap_or(&Value::Null));
         errors.extend(cluster_ip_sources::validate(cx, object, old));
+        errors.extend(allocated_ports::validate(object));
         if errors.is_empty() {
             conflicts::warn_of_ports(cx, object, old.unwrap_or(&Value::Null));
         }

@@ -3,6 +3,8 @@
 
 #[path = "services/owners.rs"]
 mod owners;
+#[path = "services/requests.rs"]
+mod requests;
 
 use std::collections::BTreeSet;
 
@@ -103,12 +105,13 @@ async fn services_lead_to_containers_on_any_node() -> Result<()> {
     cluster.kubectl.apply(&list(&[config, network(), pod("a", 1), pod("b", 1), pod("c", 2)]))?;
     cluster.kubectl.ok(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=90s"])?;
     type Scenario = fn(&Cluster) -> Result<()>;
-    let scenarios: [(&str, Scenario); 8] = [
+    let scenarios: [(&str, Scenario); 9] = [
         ("cluster IPs", pods_see_each_others_addresses),
         ("distribution", a_cluster_ip_spreads_as_its_service_says),
         ("node ports", a_node_port_answers_on_every_node),
         ("Local", only_nodes_with_an_endpoint_pass_the_health_check),
         ("VIPs", a_vip_leads_to_pods_on_both_nodes),
+        ("requested addresses", requests::a_load_balancer_answers_only_where_it_asks),
         ("UDP", a_udp_flow_finds_the_endpoint_that_comes_later),
         ("owners", owners::a_tenant_takes_nothing),
         ("neighbours", owners::a_neighbour_reaches_cluster_ips_on_request),

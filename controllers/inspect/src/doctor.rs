@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use kube::ResourceExt;
 use litek8s_controllers_core::internal::{cidr, definitions, lease};
 use litek8s_controllers_core::vip::{AddressState, Verdict};
+use litek8s_crds::load_balancer::requests_address;
 use litek8s_crds::names;
 use serde::Serialize;
 
@@ -339,7 +340,7 @@ impl VipDiagnosis {
         let messages: BTreeMap<_, _> = events
             .filter_map(|event| event.involved_object.uid.as_ref().zip(event.message.as_ref()))
             .collect();
-        for service in objects.services.iter().filter(|service| objects.balances(service)) {
+        for service in objects.services.iter().filter(|one| objects.balances(one) && !requests_address(one)) {
             if let Some(message) = service.metadata.uid.as_ref().and_then(|uid| messages.get(uid)) {
                 self.find(false, title(&**service), reason, message);
             }

@@ -25,7 +25,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use litek8s_crds::node_claims::{ANNOTATION_VIP_ADDRESSES, unconfirmed};
-use litek8s_crds::{Finding, VipConfigSpec, VipConfigStatus};
+use litek8s_crds::{Finding, VipConfigSpec, VipConfigStatus, VipService};
 
 use crate::cidr;
 use crate::runtime::bypass::Bypasses;
@@ -81,6 +81,8 @@ pub struct Inputs {
     pub api_vips: BTreeSet<IpAddr>,
     /// The addresses of the servers, which need not be nodes.
     pub(crate) servers: BTreeSet<IpAddr>,
+    /// The addresses that other load balancers serve, each with one of their Services.
+    pub(crate) other_balancers: BTreeMap<IpAddr, VipService>,
     /// Addresses that a node reported after a VipNetwork already had them. They need an administrator's confirmation.
     pub(crate) unconfirmed: BTreeSet<IpAddr>,
     pub(crate) bypasses: Bypasses,
@@ -144,6 +146,7 @@ impl Inputs {
             service_networks: None,
             api_vips: BTreeSet::new(),
             servers: servers(objects),
+            other_balancers: objects.of_other_balancers(),
             unconfirmed: unconfirmed.collect(),
             bypasses: Bypasses::of(&objects.leases),
             silence,

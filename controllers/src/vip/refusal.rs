@@ -45,6 +45,14 @@ pub enum Refusal {
     /// A VipAddress of another manager has it.
     #[error("VipAddress {0}, which is not managed by this controller, already uses the address")]
     HeldByOther(String),
+    /// Another load balancer serves it for this Service.
+    #[error(
+        "another load balancer serves the address for Service {}/{}; choose another address, or move that \
+         Service first",
+        .0.namespace,
+        .0.name
+    )]
+    HeldByBalancer(VipService),
     /// The Service does not have this address family.
     #[error("the Service has no {0}: that family is not in its spec.ipFamilies")]
     FamilyNotServed(&'static str),
@@ -113,7 +121,7 @@ impl Refusal {
             Self::BroadcastAddress(_) => "BroadcastAddress",
             Self::GatewayAddress(_) => "GatewayAddress",
             Self::NodeAddress(_) => "NodeAddress",
-            Self::HeldByService(_) | Self::HeldByOther(_) => "AddressInUse",
+            Self::HeldByService(_) | Self::HeldByOther(_) | Self::HeldByBalancer(_) => "AddressInUse",
             Self::FamilyNotServed(_) => "FamilyNotServed",
             Self::NoPool { .. } => "NoPool",
             Self::PoolExhausted(_) => "PoolExhausted",

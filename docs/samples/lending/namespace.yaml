@@ -74,6 +74,7 @@ spec:
   matchConstraints:
     resourceRules:
       - {apiGroups: [networking.k8s.io], apiVersions: [v1], resources: [ingresses], operations: [CREATE, UPDATE]}
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE]}
   variables:
     - {name: suffix, expression: "'.alice.example.org'"}
   validations:
@@ -82,6 +83,8 @@ spec:
         && object.spec.?rules.orValue([]).all(rule, rule.?host.orValue('').endsWith(variables.suffix))
         && object.spec.?tls.orValue([]).all(tls, tls.?hosts.orValue(['']).all(host, host.endsWith(variables.suffix)))
       messageExpression: "'an Ingress may serve only hosts that end in ' + variables.suffix"
+    - expression: size(object.spec.?externalIPs.orValue([])) == 0
+      message: the use of external IPs is denied in this namespace
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -69,7 +69,6 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         report.findings.extend(port_conflicts(service).filter(|found| !is_explained(found)));
     }
     report.findings.extend(addresses::taken(cluster));
-    report.findings.extend(addresses::open_cluster_ips(cluster));
     let Some(slices) = report.need(&cluster.slices, Area::Services, "the Services' endpoints") else {
         return;
     };

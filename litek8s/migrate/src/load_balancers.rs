@@ -1,6 +1,7 @@
 //! What takes the place of MetalLB, kube-vip and the load balancers of k3s and Cilium. Pure.
 
 use k8s_openapi::api::core::v1::{Container, Service};
+use litek8s_crds::load_balancer::requests_address;
 use litek8s_crds::service_annotations::{
     FOREIGN_ADDRESSES, FOREIGN_POOL, KUBE_VIP_ADDRESSES, SHARING_KEY, first,
 };
@@ -26,7 +27,9 @@ const UNREAD: [(&str, &str); 5] = [
 
 /// What a Service needs so that its annotations count, and which of them never do.
 pub(crate) fn of_service(service: &Value) -> Option<Judgement> {
-    let Service { metadata, spec, .. } = Service::deserialize(service).ok()?;
+    let service = Service::deserialize(service).ok()?;
+    let requests_address = requests_address(&service);
+    let Service { metadata, spec, .. } = service;
     let spec = spec.filter(|spec| spec.type_.as_deref() == Some("LoadBalancer"))?;
     let is_theirs = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     let keys = metadata.annotations.iter().flatten().map(|(key, _)| key.as_str());
@@ -38,10 +41,10 @@ pub(crate) fn of_service(service: &Value) -> Option<Judgement> {
         .extend(spec.load_balancer_ip.as_ref().filter(|ip| !ip.is_empty()).map(|_| "spec.loadBalancerIP"));
     let mut advice = Vec::new();
     if !followed.is_empty() {
-        let followed = followed.join(", ");
-        advice.push(format!(
-            "a VipNetwork and defaultLoadBalancer: true in the VipConfig are needed for {followed}"
-        ));
+        // A sharing key alone asks for no address.
+        let other =
+            if requests_address { "a VipConfig" } else { "defaultLoadBalancer: true in the VipConfig" };
+        advice.push(format!("a VipNetwork and {other} are needed for {}", followed.join(", ")));
     }
     if let Some((_, pool)) = first(&metadata, FOREIGN_POOL) {
         advice.push(format!("give that VipNetwork the name or poolName {pool}"));

@@ -11,6 +11,10 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{Resource, ResourceExt};
 use litek8s_crds::client_address::ANNOTATION_PRESERVE;
+use litek8s_crds::load_balancer::requests_address;
+use litek8s_crds::names::{ANNOTATION_ADDRESSES, ANNOTATION_NETWORK};
+use litek8s_crds::node_ports::ANNOTATION_ALLOCATED;
+use litek8s_crds::service_annotations::{FOREIGN_ADDRESSES, FOREIGN_POOL};
 use litek8s_crds::source_ranges::{ANNOTATION_CLUSTER_IP_SOURCES, ANNOTATION_SOURCE_RANGES, source_ranges};
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
@@ -18,6 +22,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::inputs::PortOwners;
 use crate::owners::{GrantState, Grants};
+use crate::pods::Pods;
 use crate::topology::Nodes;
 
 const FILE: &str = "services.json";
@@ -46,6 +51,8 @@ pub(crate) struct Saved {
     pub(crate) gateways: BTreeMap<String, IpNet>,
     #[serde(default)]
     pub(crate) servers: BTreeSet<IpAddr>,
+    #[serde(default, skip_serializing_if = "Pods::is_empty")]
+    pub(crate) pods: Pods,
 }
 
 pub(crate) fn file(state_dir: &Path) -> Checkpoint {
@@ -69,7 +76,17 @@ impl Saved {
             self.services.iter().filter_map(|it| it.annotations().get(ANNOTATION_CLUSTER_IP_SOURCES));
         let grants = self.vips.iter().flat_map(|all| all.iter());
         let conflicts = grants.filter(|(_, grant)| grant.state == GrantState::Conflict).map(|(ip, _)| *ip);
-        (self.source_ranges(), Vec::from_iter(sources.cloned()), Vec::from_iter(conflicts))
+        let confined = self.services.iter().filter_map(|service| {
+            let (asks, allocated) =
+                (requests_address(service), service.annotations().get(ANNOTATION_ALLOCATED));
+            (asks || allocated.is_some()).then(|| (asks, allocated.cloned()))
+        });
+        (
+            self.source_ranges(),
+            Vec::from_iter(sources.cloned()),
+            Vec::from_iter(conflicts),
+            Vec::from_iter(confined),
+        )
     }
 
     fn source_ranges(&self) -> Vec<(Option<String>, Vec<String>)> {
@@ -92,12 +109,17 @@ fn trimmed<K: Resource + Clone + Serialize, S: Serializer>(
         metadata.owner_references = None;
         if let Some(annotations) = &mut metadata.annotations {
             let read = [
+                ANNOTATION_ADDRESSES,
+                ANNOTATION_ALLOCATED,
                 ANNOTATION_CLUSTER_IP_SOURCES,
                 ANNOTATION_CUT_OFF_ENDPOINTS,
+                ANNOTATION_NETWORK,
                 ANNOTATION_PRESERVE,
                 ANNOTATION_SOURCE_RANGES,
             ];
-            annotations.retain(|key, _| read.contains(&key.as_str()));
+            annotations.retain(|key, _| {
+                [&read[..], FOREIGN_ADDRESSES, FOREIGN_POOL].iter().any(|keys| keys.contains(&key.as_str()))
+            });
         }
         object
     }))
@@ -122,6 +144,17 @@ mod tests {
         let saved = Saved { services: vec![Arc::new(service)], ..Saved::default() };
         let read: Saved = serde_json::from_value(serde_json::to_value(saved).unwrap()).unwrap();
         assert_eq!(read.source_ranges(), [(None, vec!["192.0.2.0/24".to_owned()])]);
+    }
+
+    #[test]
+    fn a_request_for_an_address_and_the_allocated_ports_are_saved() {
+        for key in [FOREIGN_ADDRESSES, FOREIGN_POOL, &[ANNOTATION_ADDRESSES, ANNOTATION_NETWORK]].concat() {
+            let metadata = serde_json::json!({"annotations": {key: "a", ANNOTATION_ALLOCATED: "30001/TCP"}});
+            let service: Service = serde_json::from_value(serde_json::json!({"metadata": metadata})).unwrap();
+            let saved = Saved { services: vec![Arc::new(service.clone())], ..Saved::default() };
+            let read: Saved = serde_json::from_value(serde_json::to_value(saved).unwrap()).unwrap();
+            assert_eq!(*read.services[0], service);
+        }
     }
 
     #[test]

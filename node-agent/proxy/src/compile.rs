@@ -3,6 +3,8 @@
 mod endpoint;
 mod endpoints;
 mod external;
+mod on_node;
+mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,26 +12,22 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
-use litek8s_crds::client_address;
-use litek8s_crds::source_ranges::source_ranges;
+use litek8s_crds::load_balancer::{Balancer, LABEL_PROXY_NAME as PROXY_NAME};
+use litek8s_crds::{Port, client_address, node_ports};
 use litek8s_nft::Family;
 
-use crate::frontend::{
-    Action, Address, Affinity, Claim, Clients, Compiled, Frontend, HealthCheck, Kind, Pool,
-};
+use crate::frontend::{Action, Address, Affinity, Claim, Clients, Compiled, Frontend, Kind, Pool};
 use crate::inputs::{HostPorts, Protocol, ServiceKey, has_vips};
 use crate::owners::Owners;
+use crate::pods::Pods;
 use crate::ranking::{Observations, Suspects};
 use crate::topology::Topology;
 use endpoints::Endpoints;
 use external::External;
 
-/// Marks a Service that another proxy implements (KEP-2447).
-const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 /// The default of `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: u64 = 10_800;
 /// How many refusals of one Service are reported.
@@ -49,6 +47,7 @@ pub(crate) struct NodeFacts {
     /// Those of all servers that the agent knows.
     pub(crate) servers: BTreeSet<IpAddr>,
     pub(crate) owners: Owners,
+    pub(crate) pods: Pods,
 }
 
 impl NodeFacts {
@@ -96,6 +95,8 @@ pub(crate) fn compile(
     }
     let key = Arc::new(ServiceKey::of(&service.metadata));
     let (external, refusals) = external::admit(service, &key, node);
+    let pods = (external.iter().any(|one| one.clients == Clients::Namespace))
+        .then(|| node.pods.addresses(&key.namespace, node.observations.own_pods.as_ref()));
     let mut compiler = Compiler {
         service,
         spec,
@@ -104,6 +105,9 @@ pub(crate) fn compile(
         suspects,
         node,
         external,
+        pods,
+        balancer: Balancer::current(service),
+        allocated: node_ports::allocated(service),
         compiled: Compiled { needs_tunnel: needs_tunnel(service), refusals, ..compiled },
         frontends: BTreeMap::new(),
         ready_here: BTreeSet::new(),
@@ -118,7 +122,7 @@ pub(crate) fn compile(
         }
     }
     compiler.compiled.refusals.truncate(MAX_REFUSALS);
-    let health_check = compiler.health_check();
+    let health_check = compiler.health_check(cluster_ips.iter().any(IpAddr::is_ipv6));
     let frontends = compiler.frontends.into_values().map(Arc::new).collect();
     let (skipped_ips, cluster_ips) =
         cluster_ips.into_iter().partition(|ip| node.needs_address(*ip, &compiler.key));
@@ -152,6 +156,11 @@ struct Compiler<'a> {
     suspects: &'a Suspects,
     node: &'a NodeFacts,
     external: Vec<External>,
+    /// The pods of its namespace, if an external address needs them.
+    pods: Option<Arc<[IpAddr]>>,
+    balancer: Option<Balancer>,
+    /// The node ports that nobody has asked for.
+    allocated: BTreeSet<Port>,
     compiled: Compiled,
     frontends: BTreeMap<Address, Frontend>,
     ready_here: BTreeSet<IpAddr>,
@@ -179,7 +188,8 @@ impl<'a> Compiler<'a> {
         let is_udp = internal.protocol == Protocol::Udp;
         let serving: Arc<[SocketAddr]> = endpoints.serving().filter(|_| is_udp).collect();
         let at_vips = self.vip_translation(&endpoints, internal);
-        let sources = self.sources(internal.family());
+        let balancer_sources = sources::of_load_balancer(self.service, internal.family());
+        let node_port_sources = self.node_port_sources(Port::node_port(port), internal.family());
 
         for (kind, address, external) in addresses {
             let (action, outside) = if kind == Kind::ClusterIp {
@@ -193,7 +203,6 @@ impl<'a> Compiler<'a> {
             } else {
                 (Some(&cluster), (self.spec.external_traffic_policy.as_deref() == LOCAL).then_some(&local))
             };
-            let created = self.service.metadata.creation_timestamp.as_ref().map(|time| time.0);
             let bound = self.node.host_ports.bound_addresses.get(&(address.protocol, address.port));
             let except = bound
                 .into_iter()
@@ -202,12 +211,19 @@ impl<'a> Compiler<'a> {
                 .filter(|ip| address.is_of_node() && Family::of(*ip) == address.family());
             let is_pending = external.is_some_and(|one| !one.is_granted)
                 || (kind == Kind::LoadBalancer && self.is_pending(port));
+            let (claim, clients) =
+                (self.claim(kind, is_pending), external.map_or(Clients::All, |one| one.clients));
             self.frontends.entry(address).or_insert_with(|| Frontend {
                 address,
-                claim: Claim { kind, is_pending, created, service: self.key.clone() },
-                clients: external.map_or(Clients::All, |one| one.clients),
+                claim,
+                clients,
+                pods: self.pods.clone().filter(|_| clients == Clients::Namespace),
                 except: except.collect(),
-                sources: sources.clone().filter(|_| kind == Kind::LoadBalancer),
+                sources: match kind {
+                    Kind::LoadBalancer => balancer_sources.clone(),
+                    Kind::NodePort => node_port_sources.clone(),
+                    Kind::ClusterIp | Kind::ExternalIp => None,
+                },
                 action: action.cloned(),
                 outside: outside.cloned(),
                 preserves_clients: self.compiled.needs_tunnel && kind != Kind::ClusterIp,
@@ -263,10 +279,9 @@ impl<'a> Compiler<'a> {
         if let Some(number) = node_port.filter(|number| !refused_node_ports.contains(&(protocol, *number))) {
             addresses.push((Kind::NodePort, Address::of_node(family, protocol, number), None));
         }
-        if self.spec.type_.as_deref() == Some("LoadBalancer")
-            && load_balancers.get(&(protocol, internal.port)) == Some(&*self.key)
-        {
-            addresses.push((Kind::LoadBalancer, Address::of_node(family, protocol, internal.port), None));
+        if load_balancers.get(&(protocol, internal.port)) == Some(&*self.key) {
+            addresses
+                .extend(self.own_addresses(internal).into_iter().map(|one| (Kind::LoadBalancer, one, None)));
         }
         for external in self.external.iter().filter(|one| Family::of(one.ip) == family) {
             let address = Address { ip: external.ip, ..internal };
@@ -279,21 +294,17 @@ impl<'a> Compiler<'a> {
         addresses
     }
 
+    fn claim(&self, kind: Kind, is_pending: bool) -> Claim {
+        let created = self.service.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        Claim { kind, is_pending, created, service: self.key.clone() }
+    }
+
     /// See [`Claim::is_pending`].
     fn is_pending(&self, port: &ServicePort) -> bool {
         let status = self.service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         let granted = status.and_then(|status| status.ingress.as_ref()?.first()?.ports.as_ref());
         let protocol = port.protocol.as_deref().unwrap_or("TCP");
         granted.is_some_and(|all| !all.iter().any(|one| one.port == port.port && one.protocol == protocol))
-    }
-
-    /// `loadBalancerSourceRanges`. A list without a range of this family admits nobody.
-    fn sources(&self, family: Family) -> Option<Arc<[IpNet]>> {
-        let ranges = source_ranges(self.service)?;
-        let ranges = ranges.iter().filter_map(|range| range.parse::<IpNet>().ok());
-        let ranges: Vec<IpNet> = ranges.filter(|range| Family::of(range.addr()) == family).collect();
-        let everybody = ranges.iter().any(|range| range.prefix_len() == 0);
-        (!everybody).then(|| ranges.iter().map(IpNet::trunc).collect())
     }
 
     fn affinity(&self, internal: Address, local: bool) -> Option<Affinity> {
@@ -308,13 +319,6 @@ impl<'a> Compiler<'a> {
             local,
             timeout: Duration::from_secs(seconds.filter(|seconds| *seconds > 0).unwrap_or(AFFINITY_SECONDS)),
         })
-    }
-
-    fn health_check(&self) -> Option<HealthCheck> {
-        let port = port_number(self.spec.health_check_node_port?)?;
-        // A pod of a dual-stack Service has an address of each family.
-        let four = self.ready_here.iter().filter(|ip| ip.is_ipv4()).count();
-        Some(HealthCheck { port, local_endpoints: four.max(self.ready_here.len() - four) })
     }
 }
 

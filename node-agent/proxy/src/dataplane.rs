@@ -137,11 +137,6 @@ impl Dataplane {
         self.metrics.frontends.set(frontends.try_into().unwrap_or(i64::MAX));
         if written.is_ok() && !std::mem::replace(&mut self.has_synced, true) {
             tracing::info!(services, duration = ?start.elapsed(), "serving Services");
-            if self.index.cluster_ip_sources.is_none() {
-                tracing::info!(
-                    "cluster IPs answer every network that routes them to this node; see `litek8s doctor`"
-                );
-            }
             // The file exists once a rule has loaded conntrack.
             if let Err(error) = self.netns.write_sysctl(BE_LIBERAL, "1") {
                 tracing::warn!(%error, "failed to set nf_conntrack_tcp_be_liberal, continuing");

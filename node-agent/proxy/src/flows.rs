@@ -65,7 +65,7 @@ impl FlowFilter {
                     return changed && is_translated;
                 }
                 // It may be a pod's flow to the machine that has the address.
-                if is_remote && !is_translated && flow.answered && frontend.clients == Clients::Outside {
+                if is_remote && !is_translated && flow.answered && frontend.clients.leaves_pods() {
                     return false;
                 }
                 return changed && !frontend.keeps_flows_to(flow.server);

@@ -74,8 +74,26 @@ pub(crate) enum Clients {
     All,
     /// Not the node's own: the address may be that of a server, a name server or a registry.
     Forwarded,
-    /// Nor those of pods and peers: the address is known to lead to another machine.
+    /// Nor those of peers, and of pods in other namespaces than the Service's: the address may be another machine's.
+    Namespace,
+    /// Nor those of any pod: the address is known to lead to another machine.
     Outside,
+}
+
+impl Clients {
+    /// Whether some connections of pods are left to the network.
+    pub(crate) fn leaves_pods(self) -> bool {
+        matches!(self, Self::Namespace | Self::Outside)
+    }
+}
+
+/// The clients that a frontend admits.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Sources {
+    /// Whichever way they come.
+    pub(crate) networks: Vec<IpNet>,
+    /// Further networks, for pods and mesh peers; `None` for all of those.
+    pub(crate) in_cluster: Option<Vec<IpNet>>,
 }
 
 /// Why a Service does not get an address or a port on this node.
@@ -122,8 +140,10 @@ pub(crate) struct Frontend {
     pub(crate) clients: Clients,
     /// For a port of the node, the addresses at which a program of the machine has it.
     pub(crate) except: Box<[IpAddr]>,
-    /// The only networks that may connect, if there is such a limit.
-    pub(crate) sources: Option<Arc<[IpNet]>>,
+    /// With [`Clients::Namespace`], the addresses of that namespace's pods on this node.
+    pub(crate) pods: Option<Arc<[IpAddr]>>,
+    /// The only clients that may connect, if there is such a limit. It does not apply to the node itself.
+    pub(crate) sources: Option<Arc<Sources>>,
     /// `None` if connections are left as they are.
     pub(crate) action: Option<Action>,
     /// Takes the place of `action` for clients that are neither this node nor its pods.
@@ -181,6 +201,8 @@ pub(crate) struct Affinity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HealthCheck {
     pub(crate) port: u16,
+    /// Whether the Service has that family. As with kube-proxy, the port is closed for it otherwise.
+    pub(crate) has_ipv6: bool,
     /// The ready endpoints on this node.
     pub(crate) local_endpoints: usize,
 }

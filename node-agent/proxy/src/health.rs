@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub(crate) struct HealthChecks {
 
 #[derive(Debug)]
 struct Listener {
-    port: u16,
+    address: SocketAddr,
     local_endpoints: watch::Sender<usize>,
     _stop: DropGuard,
 }
@@ -80,22 +80,27 @@ impl HealthChecks {
     pub(crate) fn set(&mut self, service: ServiceKey, check: Option<HealthCheck>) {
         match (check, self.listeners.get(&service)) {
             (None, _) => drop(self.listeners.remove(&service)),
-            (Some(check), Some(listener)) if listener.port == check.port => {
+            (Some(check), Some(listener)) if listener.address == listen_address(check) => {
                 listener.local_endpoints.send_replace(check.local_endpoints);
             }
-            (Some(HealthCheck { port, local_endpoints }), _) => {
-                let (sender, local_endpoints) = watch::channel(local_endpoints);
+            (Some(check), _) => {
+                let (sender, local_endpoints) = watch::channel(check.local_endpoints);
                 let health =
                     Health { service: service.clone(), local_endpoints, in_sync: self.in_sync.subscribe() };
                 let stop = CancellationToken::new();
-                let address = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port);
+                let address = listen_address(check);
                 let owner = format!("healthCheckNodePort of {service}");
                 tokio::spawn(serve(address, owner, Arc::new(move |_| health.response()), stop.clone()));
                 self.listeners
-                    .insert(service, Listener { port, local_endpoints: sender, _stop: stop.drop_guard() });
+                    .insert(service, Listener { address, local_endpoints: sender, _stop: stop.drop_guard() });
             }
         }
     }
+}
+
+fn listen_address(check: HealthCheck) -> SocketAddr {
+    let ip: IpAddr = if check.has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    SocketAddr::new(ip, check.port)
 }
 
 async fn serve(address: SocketAddr, owner: String, respond: Respond, stop: CancellationToken) {

@@ -14,12 +14,14 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_client::{Change, Client, Object, Selector, Subscription};
+use litek8s_crds::load_balancer::node_addresses;
 use litek8s_crds::{Port, PortReports, PortState};
 use tokio::sync::{oneshot, watch};
 
@@ -86,8 +88,10 @@ impl Allocator {
         loop {
             let decided = self.decided.borrow().clone();
             let held = decided.as_ref().map(Decision::reports).or(earlier.as_ref());
-            let claims =
-                decide::claims(services.objects.values().map(AsRef::as_ref), self.load_balancers, held);
+            let (all, own) = (services.objects.values().map(Arc::as_ref), self.node_addresses());
+            let claims = decide::claims(all.clone(), self.load_balancers.then_some(own.as_slice()), held);
+            // The Node's addresses may change.
+            let has_selectors = all.clone().any(decide::selects_nodes);
             let with_ports: Vec<&Pod> = pods.objects.values().map(AsRef::as_ref).collect();
             let has_host_pods = with_ports.iter().copied().any(decide::has_host_network);
             let vip_ports = decide::vip_ports(services.objects.values().filter(|_| has_host_pods));
@@ -95,7 +99,8 @@ impl Allocator {
             self.update(&claims, &vip_ports, &external, earlier.as_ref(), |machine| {
                 decide::decide(&claims, &with_ports, machine)
             });
-            let poll = !claims.is_empty() || !vip_ports.is_empty() || !external.all.is_empty();
+            let poll =
+                has_selectors || !claims.is_empty() || !vip_ports.is_empty() || !external.all.is_empty();
             tokio::select! {
                 () = services.changed() => {}
                 () = pods.changed() => {}
@@ -108,8 +113,8 @@ impl Allocator {
     async fn run_from(&mut self, saved: oneshot::Receiver<SavedClaims>) -> Infallible {
         if let Ok(SavedClaims { services, owners: PortOwners { reports, pods, external_pods } }) = saved.await
         {
-            let claims =
-                decide::claims(services.iter().map(AsRef::as_ref), self.load_balancers, Some(&reports));
+            let (all, own) = (services.iter().map(Arc::as_ref), self.node_addresses());
+            let claims = decide::claims(all, self.load_balancers.then_some(own.as_slice()), Some(&reports));
             let vip_ports = decide::vip_ports(services.iter());
             let external =
                 ExternalPorts { of_pods: external_pods, ..ExternalPorts::new(services.iter(), &[]) };
@@ -126,6 +131,11 @@ impl Allocator {
         std::future::pending().await
     }
 
+    fn node_addresses(&self) -> Vec<IpAddr> {
+        let node = self.client.node().borrow().clone();
+        node.iter().flat_map(|node| node_addresses(node)).collect()
+    }
+
     /// Reads the machine's sockets, and publishes the decision. The first one continues from the `earlier` report.
     fn update(
         &mut self,
@@ -135,7 +145,7 @@ impl Allocator {
         earlier: Option<&PortReports>,
         decide: impl FnOnce(&MachinePorts) -> Decision,
     ) {
-        let now = Instant::now();
+        let (now, node_addresses) = (Instant::now(), self.node_addresses());
         let machine = self.machine.get_or_insert_with(|| match earlier {
             Some(reports) => MachinePorts::resume(reports, claims, now),
             None => MachinePorts::new([], now),
@@ -156,10 +166,9 @@ impl Allocator {
                 return;
             }
         }
-        let node = self.client.node().borrow().clone();
-        let addresses = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
-        machine.node_addresses = addresses.filter_map(|one| one.address.parse().ok()).collect();
+        machine.node_addresses = node_addresses;
         let mut decision = decide(machine);
+        Arc::make_mut(&mut decision.ports).offers_load_balancers = self.load_balancers;
         external.add_to(Arc::make_mut(&mut decision.ports), claims, &self.external);
         if self.decided.borrow().as_ref() != Some(&decision) {
             log_changes(self.decided.borrow().as_ref(), &decision);

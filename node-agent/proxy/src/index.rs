@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_client::Change;
@@ -34,6 +34,8 @@ pub(crate) enum Event {
     Services(Change<Service>),
     Slices(Change<EndpointSlice>),
     Nodes(Change<Node>),
+    /// Only those of this node.
+    Pods(Change<Pod>),
     VipAddresses(Change<VipPlacement>),
     VipGateways(Change<VipGateway>),
     /// A server has had its time to list these two kinds, which a cluster need not have.
@@ -78,8 +80,10 @@ pub(crate) struct Index {
     suspects: BTreeMap<ServiceKey, Suspects>,
     /// The Services that need the tunnel for clients' addresses.
     tunnelled: BTreeSet<ServiceKey>,
-    /// The other networks that reach cluster IPs; `None` for all. It outlasts a deletion of its Service.
-    pub(crate) cluster_ip_sources: Option<Arc<[IpNet]>>,
+    /// The Services whose frontends depend on the pods of this node.
+    with_pods: BTreeSet<ServiceKey>,
+    /// The other networks that reach cluster IPs. It outlasts a deletion of its Service.
+    pub(crate) cluster_ip_sources: Arc<[IpNet]>,
     missing: BTreeSet<Input>,
     /// The inputs for which the checkpoint stands in.
     restored: BTreeSet<Input>,
@@ -95,7 +99,8 @@ impl Index {
             owners: BTreeMap::new(),
             suspects: BTreeMap::new(),
             tunnelled: BTreeSet::new(),
-            cluster_ip_sources: None,
+            with_pods: BTreeSet::new(),
+            cluster_ip_sources: Arc::default(),
             missing: [
                 Input::Services,
                 Input::EndpointSlices,
@@ -147,6 +152,11 @@ impl Index {
             if !compiled.suspects.is_empty() {
                 self.suspects.insert(key.clone(), std::mem::take(&mut compiled.suspects));
             }
+            if compiled.frontends.iter().any(|frontend| frontend.pods.is_some()) {
+                self.with_pods.insert(key.clone());
+            } else {
+                self.with_pods.remove(&key);
+            }
             (key, compiled)
         });
         let compiled = compiled.collect();
@@ -161,6 +171,11 @@ impl Index {
             Event::Services(change) => self.apply_service(change),
             Event::Slices(change) => self.apply_slice(change),
             Event::Nodes(change) => self.apply_node(change),
+            Event::Pods(change) => {
+                if self.node.pods.apply(change) {
+                    self.dirty.extend(self.with_pods.iter().cloned());
+                }
+            }
             Event::VipAddresses(change) => self.apply_vip_address(change),
             Event::VipGateways(change) => self.apply_gateway(change),
             Event::VipsTimeout => {
@@ -212,7 +227,7 @@ impl Index {
                 if key == api_service() {
                     let sources = service.annotations().get(ANNOTATION_CLUSTER_IP_SOURCES);
                     self.cluster_ip_sources =
-                        sources.map(|value| cluster_ip_sources(value).flatten().collect());
+                        sources.into_iter().flat_map(|value| cluster_ip_sources(value)).flatten().collect();
                 }
                 let old = self.services.insert(key.clone(), service.clone());
                 self.dirty.extend(self.node.owners.replace_service(&key, old.as_deref(), Some(&service)));
@@ -291,6 +306,7 @@ impl Index {
         self.missing.remove(&Input::HostPorts);
         let before = std::mem::replace(&mut self.node.host_ports, ports.clone());
         if before.refused_node_ports != ports.refused_node_ports
+            || before.offers_load_balancers != ports.offers_load_balancers
             || before.bound_addresses != ports.bound_addresses
             || before.vip_listeners != ports.vip_listeners
         {

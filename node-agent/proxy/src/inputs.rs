@@ -103,6 +103,8 @@ pub(crate) fn vips_are_ready(service: &Service) -> Option<bool> {
 /// Which ports of this node Services have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HostPorts {
+    /// Whether this node opens LoadBalancer ports at all.
+    pub(crate) offers_load_balancers: bool,
     /// The ports that lead to the port with the same number of a LoadBalancer Service.
     pub(crate) load_balancers: BTreeMap<(Protocol, u16), ServiceKey>,
     /// The node ports that a program of the machine or another Service uses. All others are translated.

@@ -29,6 +29,7 @@ mod health;
 mod host_ports;
 mod metrics;
 mod node_annotation;
+mod pods;
 mod probes;
 mod run;
 mod tunnel;

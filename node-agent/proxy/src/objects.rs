@@ -92,3 +92,29 @@ pub(crate) fn deleted(object: &Value) -> Event {
         Event::Services(Change::Deleted(Arc::new(from_value(object.clone()).unwrap())))
     }
 }
+
+pub(crate) fn condition(type_: &str, status: &str) -> Value {
+    json!([{"type": type_, "status": status, "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}])
+}
+
+/// A VIP in a /24 on the node `there`, with one true condition.
+pub(crate) fn vip_address(
+    namespace: &str,
+    name: &str,
+    vip: &str,
+    holds: &str,
+) -> Arc<litek8s_crds::VipPlacement> {
+    let spec = json!({"service": {"namespace": namespace, "name": name}, "index": 1, "network": "lan", "node": "there",
+        "interface": "eth0", "virtualCIDR": format!("{vip}/24"), "gatewayIP": "203.0.113.254", "firewallMark": 1,
+        "routeTable": 1, "routingPriority": 1});
+    let address = json!({"apiVersion": "netwrangler.dev/v1", "kind": "VipAddress", "spec": spec,
+        "metadata": {"namespace": namespace, "name": name}, "status": {"conditions": condition(holds, "True")}});
+    Arc::new(serde_json::from_str(&address.to_string()).unwrap())
+}
+
+/// A pod of this node.
+pub(crate) fn pod(namespace: &str, address: &str) -> Event {
+    let pod = json!({"metadata": {"namespace": namespace, "uid": address}, "spec": {"containers": []},
+        "status": {"podIPs": [{"ip": address}]}});
+    Event::Pods(Change::Applied(Arc::new(from_value(pod).unwrap())))
+}

@@ -3,7 +3,7 @@
 //! The API server allocates cluster IPs, and a controller grants load balancers' addresses and VIPs. `externalIPs` is
 //! only a request, which anybody who writes Services can make. Each change returns the Services that it concerns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -20,6 +20,11 @@ use crate::inputs::{ServiceKey, lists_vips, vips_are_ready};
 pub(crate) struct Grant {
     pub(crate) services: Vec<ServiceKey>,
     pub(crate) state: GrantState,
+    /// Its subnet, and the node that has it or had it last. A checkpoint of 0.4.0 has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) network: Option<IpNet>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node: Option<String>,
     /// Its VipAddress. A VIP has none while it moves, and stays granted for as long as its Services list it.
     #[serde(skip)]
     object: Option<ServiceKey>,
@@ -64,6 +69,13 @@ impl Owners {
         self.listings(ip).iter().map(|(_, key)| key.clone())
     }
 
+    /// The Services with a VIP on one of these nodes.
+    pub(crate) fn services_held_by(&self, nodes: &BTreeSet<String>) -> impl Iterator<Item = ServiceKey> {
+        let held =
+            self.grants.values().filter(|grant| grant.node.as_ref().is_some_and(|node| nodes.contains(node)));
+        held.flat_map(|grant| grant.services.iter().cloned())
+    }
+
     pub(crate) fn clear_services(&mut self) {
         self.listings.clear();
     }
@@ -94,9 +106,8 @@ impl Owners {
     }
 
     pub(crate) fn set_vip_address(&mut self, address: &VipAddress, exists: bool) -> Vec<ServiceKey> {
-        let Ok(ip) = address.spec.virtual_cidr.parse::<IpNet>().map(|cidr| cidr.addr()) else {
-            return Vec::new();
-        };
+        let Ok(cidr) = address.spec.virtual_cidr.parse::<IpNet>() else { return Vec::new() };
+        let (ip, network, node) = (cidr.addr(), Some(cidr.trunc()), Some(address.spec.node.clone()));
         let (object, before) = (Some(ServiceKey::of(&address.metadata)), self.grants.get(&ip));
         // One that leaves must not replace its successor.
         if (!exists || address.is_withdrawn()) && before.is_some_and(|grant| grant.object != object) {
@@ -114,8 +125,13 @@ impl Owners {
             GrantState::Pending if holds(names::CONDITION_ADDRESS_CONFLICT) => GrantState::Conflict,
             state @ (GrantState::Pending | GrantState::Programmed | GrantState::Conflict) => state,
         };
-        let matters = before.is_none_or(|grant| grant.services != services || grant.state != state);
-        let grant = Grant { services, state, object: object.filter(|_| exists) };
+        let matters = before.is_none_or(|grant| {
+            grant.services != services
+                || grant.state != state
+                || grant.network != network
+                || grant.node != node
+        });
+        let grant = Grant { services, state, network, node, object: object.filter(|_| exists) };
         if before != Some(&grant) {
             Arc::make_mut(&mut self.grants).insert(ip, grant);
         }
@@ -145,8 +161,13 @@ pub(crate) fn grants_by_conditions(services: &[Arc<Service>]) -> Grants {
             for (kind, ip) in listed_addresses(service) {
                 if kind == Kind::LoadBalancer || (kind == Kind::ExternalIp && is_ready && lists_vips(service))
                 {
-                    let grant =
-                        grants.entry(ip).or_insert(Grant { services: Vec::new(), state, object: None });
+                    let grant = grants.entry(ip).or_insert(Grant {
+                        services: Vec::new(),
+                        state,
+                        network: None,
+                        node: None,
+                        object: None,
+                    });
                     grant.services.push(ServiceKey::of(&service.metadata));
                 }
             }

@@ -9,6 +9,7 @@ mod devices;
 mod entry;
 mod inherited;
 mod layout;
+mod namespaces;
 mod preserved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,14 +39,14 @@ pub(crate) struct Conflict {
 pub(crate) struct Ruleset {
     services: BTreeMap<ServiceKey, Compiled>,
     kubelets: Kubelets,
-    /// The other networks that reach cluster IPs; `None` for all.
-    pub(crate) cluster_ip_sources: Option<Arc<[IpNet]>>,
+    /// The other networks that reach cluster IPs.
+    pub(crate) cluster_ip_sources: Arc<[IpNet]>,
     /// The frontends at each address, sorted by their claims.
     claims: BTreeMap<Address, Vec<Arc<Frontend>>>,
     /// The table as it was taken last: this node's pod networks, its revision, and how often each entry is needed.
     pod_networks: Vec<IpNet>,
     taken_revision: u32,
-    taken_sources: Option<Arc<[IpNet]>>,
+    taken_sources: Arc<[IpNet]>,
     counts: BTreeMap<Entry, i32>,
     /// What has happened to the counts since.
     pending: BTreeMap<Entry, i32>,
@@ -198,8 +199,9 @@ impl Ruleset {
         let families =
             Family::ALL.into_iter().filter(|family| self.counts.contains_key(&Entry::Family(*family)));
         let mut table = layout::skeleton(families.clone(), &self.pod_networks, self.taken_revision);
-        if let Some(networks) = &self.taken_sources {
-            families.clone().for_each(|family| clients::restrict(&mut table, family, networks));
+        families.clone().for_each(|family| clients::restrict(&mut table, family, &self.taken_sources));
+        if self.counts.contains_key(&Entry::Namespaces) {
+            families.clone().for_each(|family| namespaces::add_to(&mut table, family));
         }
         if self.has_devices() {
             devices::add_to(&mut table, families.clone(), &self.pod_networks);

@@ -301,6 +301,11 @@ impl Topology {
         own.is_some_and(|node| node.addresses.contains(&address) || node.other_addresses.contains(&address))
     }
 
+    /// This node's first `InternalIP` in the family of `like`.
+    pub(crate) fn own_internal_address(&self, like: IpAddr) -> Option<IpAddr> {
+        self.nodes.get(&self.node)?.addresses.iter().copied().find(|own| own.is_ipv4() == like.is_ipv4())
+    }
+
     pub(crate) fn is_in_pod_network(&self, address: IpAddr) -> bool {
         self.pod_network(address).is_some()
     }

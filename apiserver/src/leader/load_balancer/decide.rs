@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     LoadBalancerIngress, Node, PortStatus, Service, ServicePort, ServiceSpec, ServiceStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use litek8s_crds::load_balancer::{self, Balancer, ingress, is_of_nodes, requests_address};
 use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PORTS};
 use litek8s_crds::other_load_balancer::{self, IngressWrites};
-use litek8s_crds::service_annotations::{FOREIGN_ADDRESSES, FOREIGN_POOL, first};
 use litek8s_crds::{Port, PortReport, PortReports, PortState};
 use litek8s_machinery::object::condition::{status_of, transition_time};
 use litek8s_podspec::failover::{CONDITION_REACHABLE, REASON_DEAD};
@@ -24,7 +25,7 @@ const PROXY: &str = "Proxy";
 const MAX_NAMED: usize = 5;
 
 /// A node that reports its ports.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct NodeFact {
     name: String,
     ready: bool,
@@ -34,6 +35,8 @@ pub(super) struct NodeFact {
     excluded: bool,
     /// One of each family; the external one if there is one.
     addresses: Vec<IpAddr>,
+    /// Those by which a Service can select it.
+    all_addresses: Vec<IpAddr>,
     ports: BTreeMap<Port, PortReport>,
 }
 
@@ -59,8 +62,16 @@ impl NodeFact {
                 .as_ref()
                 .is_some_and(|all| all.contains_key(names::LABEL_NODE_EXCLUDED)),
             addresses: [true, false].into_iter().filter_map(best).collect(),
+            all_addresses: load_balancer::node_addresses(node).collect(),
             ports: reports.0,
         })
+    }
+
+    /// The node with only those of its addresses that a Service asks for, if it has any.
+    fn selected_by(&self, requested: &[IpAddr]) -> Option<Self> {
+        let addresses =
+            Vec::from_iter(requested.iter().copied().filter(|ip| self.all_addresses.contains(ip)));
+        (!addresses.is_empty()).then(|| Self { addresses, excluded: false, ..self.clone() })
     }
 
     fn serves(&self, port: Port, service: &str) -> bool {
@@ -134,7 +145,11 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
     let before = service.status.clone().unwrap_or_default();
     let mut decision = Decision { status: before.clone(), warnings: Vec::new() };
     let (mut addresses, mut verdict) = (Vec::new(), None);
-    if is_ours(service, spec, facts) {
+    if let Some(requested) = requested_nodes(service, facts) {
+        let selected = Vec::from_iter(facts.nodes.iter().filter_map(|node| node.selected_by(&requested)));
+        let selected = Vec::from_iter(&selected);
+        let nodes = if requested.is_empty() { facts.nodes } else { selected.as_slice() };
+        let facts = &Facts { nodes, endpoint_nodes: facts.endpoint_nodes.clone(), ..*facts };
         let ports = ports(Port::load_balancer);
         addresses = serving(&key, spec, &ports, facts);
         let is_idle = facts.endpoint_nodes.as_ref().is_some_and(BTreeSet::is_empty);
@@ -144,7 +159,7 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
             addresses.retain(was_listed);
         }
         let served = !is_idle && !addresses.is_empty();
-        verdict = conflicts(&key, &ports, facts).or_else(|| Some(readiness(service, served, facts)));
+        verdict = conflicts(&key, &ports, facts).or_else(|| Some(readiness(served, facts)));
         // MetalLB removes all addresses while it has none to give.
         if other_load_balancer::has_yielded(service, CONDITION_LOAD_BALANCER_PORTS)
             || (addresses != ingress(service)
@@ -157,6 +172,7 @@ pub(super) fn decide(service: &Service, facts: &Facts<'_>) -> Option<Decision> {
     } else if facts.vips_are_default == Some(true)
         && spec.type_.as_deref() == Some("LoadBalancer")
         && has_condition(service, CONDITION_LOAD_BALANCER_PORTS)
+        && !requests_address(service)
     {
         decision.warnings.push((names::REASON_PORTS_CLOSED, closed_message(&ports(Port::load_balancer))));
     }
@@ -182,26 +198,23 @@ fn closed_message(ports: &[Port]) -> String {
     )
 }
 
-/// Whether the nodes are to serve the Service on its own ports. The VIP controller takes exactly the Services without
-/// a class that are left out here for it.
-fn is_ours(service: &Service, spec: &ServiceSpec, facts: &Facts<'_>) -> bool {
-    let labels = service.metadata.labels.as_ref();
-    spec.type_.as_deref() == Some("LoadBalancer")
-        && spec.load_balancer_class.is_none()
-        && !labels.is_some_and(|labels| labels.contains_key("service.kubernetes.io/service-proxy-name"))
-        && !facts.vips_are_default.unwrap_or_else(|| has_condition(service, names::CONDITION_VIPS_READY))
-        && !has_foreign_ingress(service)
-        && !facts.nodes.is_empty()
+/// The addresses at which the nodes are to serve the Service on its own ports, if they are; empty for all. They wait
+/// until the VIP controller has removed its addresses.
+fn requested_nodes(service: &Service, facts: &Facts<'_>) -> Option<Vec<IpAddr>> {
+    let all = facts.nodes.iter().flat_map(|node| node.all_addresses.iter().copied());
+    let facts = load_balancer::Facts {
+        vips_are_default: facts.vips_are_default,
+        node_addresses: Arc::new(all.collect()),
+    };
+    match Balancer::choose(service, &facts)? {
+        Balancer::Nodes(requested) => (!has_foreign_ingress(service)).then_some(requested),
+        Balancer::Vips | Balancer::Other | Balancer::Undecided => None,
+    }
 }
 
-/// Whether another load balancer has written an address, as MetalLB does for Services without a class.
+/// Whether the VIP controller or another load balancer has written an address.
 fn has_foreign_ingress(service: &Service) -> bool {
-    ingress(service).iter().any(|entry| entry.ip_mode.as_deref() != Some(PROXY) || entry.ports.is_none())
-}
-
-fn ingress(service: &Service) -> &[LoadBalancerIngress] {
-    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default()
+    !ingress(service).iter().all(is_of_nodes)
 }
 
 pub(super) fn has_condition(service: &Service, type_: &str) -> bool {
@@ -272,12 +285,8 @@ pub(super) fn abridge(items: &[String], separator: &str) -> String {
     }
 }
 
-fn readiness(service: &Service, served: bool, facts: &Facts<'_>) -> Verdict {
-    let annotation = first(&service.metadata, FOREIGN_ADDRESSES).or(first(&service.metadata, FOREIGN_POOL));
-    if served && let Some((key, _)) = annotation {
-        let fix = "a VipNetwork, and defaultLoadBalancer: true in the VipConfig";
-        (true, "PortsOpen", format!("the nodes serve this Service's ports; {key} is ignored without {fix}"))
-    } else if served {
+fn readiness(served: bool, facts: &Facts<'_>) -> Verdict {
+    if served {
         (true, "PortsOpen", "the nodes serve this Service's ports".to_owned())
     } else if facts.endpoint_nodes.as_ref().is_some_and(BTreeSet::is_empty) {
         (false, "NoEndpoints", "externalTrafficPolicy is Local, and no node has a ready endpoint".to_owned())

@@ -121,3 +121,36 @@ fn a_node_port_has_a_condition_only_while_it_is_in_conflict() {
     assert_eq!(refused["status"]["conditions"][0]["message"], "30080/TCP is used by a pod's hostPort on n1");
     assert_eq!(settle(&refused, &free, None, None)["status"]["conditions"], json!([]));
 }
+
+#[test]
+fn a_service_that_asks_for_an_address_leaves_the_nodes_or_selects_one() {
+    let mut nodes = [node(1, OPEN, MACHINE), node(2, OPEN, OPEN), node(3, OPEN, OPEN)];
+    nodes[1]["status"]["addresses"][1] = json!({"type": "ExternalIP", "address": "203.0.113.2"});
+    let mut service = settle(&service(), &nodes, None, None);
+    for default in [None, Some(false), Some(true)] {
+        service["spec"]["loadBalancerIP"] = json!("192.168.1.52");
+        assert_eq!(
+            settle(&service, &nodes, default, None)["status"],
+            json!({"conditions": [], "loadBalancer": {}})
+        );
+        for own in ["192.0.2.2", "203.0.113.2"] {
+            service["spec"]["loadBalancerIP"] = json!(own);
+            let selected = settle(&service, &nodes, default, None);
+            assert_eq!(addresses(&selected), [own]);
+            assert_eq!(selected["status"]["conditions"][0]["reason"], "PortsOpen");
+        }
+    }
+}
+
+#[test]
+fn closed_ports_are_no_warning_for_a_service_that_asks_for_an_address() {
+    let earlier_writes = &IngressWrites::default();
+    let now = Timestamp::UNIX_EPOCH;
+    let facts = Facts { nodes: &[], vips_are_default: Some(true), endpoint_nodes: None, earlier_writes, now };
+    let mut service = settle(&service(), &[node(1, OPEN, OPEN)], None, None);
+    for (address, warnings) in [("", 1), ("192.168.1.52", 0)] {
+        service["spec"]["loadBalancerIP"] = json!(address);
+        let decision = decide(&serde_json::from_value(service.clone()).unwrap(), &facts).unwrap();
+        assert_eq!(decision.warnings.len(), warnings);
+    }
+}

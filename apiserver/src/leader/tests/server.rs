@@ -286,6 +286,29 @@ async fn a_cron_job_starts_jobs_and_cannot_be_misread() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_allocated_node_ports_of_a_service_from_an_earlier_release_are_recorded() {
+    use litek8s_crds::node_ports::ANNOTATION_ALLOCATED;
+    use litek8s_store::{Command, GroupResource, ObjectKey};
+
+    let world = Controlled::start().await;
+    let chosen = json!({"f:spec": {"f:ports": {r#"k:{"port":80,"protocol":"TCP"}"#: {"f:nodePort": {}}}}});
+    let manager = json!({"manager": "helm", "operation": "Update", "apiVersion": "v1",
+        "fieldsType": "FieldsV1", "fieldsV1": chosen});
+    let port =
+        |name, port: u16| json!({"name": name, "port": port, "protocol": "TCP", "nodePort": 30000 + port});
+    let service = json!({"apiVersion": "v1", "kind": "Service",
+        "metadata": {"name": "old", "namespace": "default", "uid": "1", "managedFields": [manager]},
+        "spec": {"type": "LoadBalancer", "ports": [port("a", 80), port("b", 81)]}});
+    let key = ObjectKey::new(GroupResource::new("", "services"), "default", "old");
+    let create = Command::Create { key, object: service.to_string().into(), claims: Vec::new() };
+    world.server.api.replica.propose(create, None).await.unwrap();
+    let is_recorded =
+        |service: &Value| service["metadata"]["annotations"][ANNOTATION_ALLOCATED] == "30081/TCP";
+    world.until("/api/v1/namespaces/default/services/old", is_recorded).await;
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn controllers_and_admission_read_stored_nulls_as_clients_do() {
     use litek8s_store::{Command, GroupResource, ObjectKey};
 

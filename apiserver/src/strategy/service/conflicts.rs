@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use litek8s_crds::load_balancer::requests_address;
 use litek8s_crds::{Port, PortProtocol, names};
 use litek8s_machinery::field::FieldError;
 use litek8s_machinery::object::metadata;
@@ -11,7 +12,8 @@ use litek8s_store::{GroupResource, Object, ObjectKey};
 use memchr::memmem::Finder;
 use serde_json::Value;
 
-use super::{is_published, kind, protocol};
+use super::allocated_ports::load_balancer;
+use super::{is_published, protocol};
 use crate::decoding;
 use crate::strategy::WriteContext;
 use crate::strategy::endpoints::NodeNetworks;
@@ -130,9 +132,10 @@ fn asks_for_vips(service: &Value) -> bool {
     service["metadata"]["labels"][names::LABEL_INGRESS] == names::ENABLED
 }
 
-/// The ports that a Service asks the nodes to open as its load balancer.
+/// The ports that a Service asks all nodes to open as its load balancer.
 fn balancer_ports(service: &Value) -> BTreeSet<Port> {
-    let asks = kind(service) == "LoadBalancer" && service["spec"]["loadBalancerClass"].is_null();
+    let asks = service["spec"]["loadBalancerClass"].is_null()
+        && load_balancer(service).is_some_and(|service| !requests_address(&service));
     if asks { ports(service, "port") } else { BTreeSet::new() }
 }
 

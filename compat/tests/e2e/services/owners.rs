@@ -18,7 +18,7 @@ fn offer(cluster: &Cluster, object: &Value, is_accepted: bool, expected: &str) -
     Ok(())
 }
 
-fn await_text(what: &str, read: impl Fn() -> Result<String>) -> Result<()> {
+pub(super) fn await_text(what: &str, read: impl Fn() -> Result<String>) -> Result<()> {
     eventually(what, || {
         let text = read()?;
         ensure!(text.contains(what), "{text}");
@@ -121,7 +121,9 @@ pub(super) fn a_neighbour_reaches_cluster_ips_on_request(cluster: &Cluster) -> R
     ensure!(annotate("=lan", "--as=")?.stderr.contains("must be networks"));
     ensure!(annotate("=192.0.2.0/24", "--as=")?.code == 0);
     expect(cluster, &Member::Outside, &address, &format!("c {ROUTER}"))?;
-    ensure!(!doctor(cluster)?.contains("ClusterIpsOpen"));
     ensure!(annotate("-", "--as=")?.code == 0);
-    await_text("ClusterIpsOpen", || doctor(cluster))
+    eventually("the cluster IP to close again", || {
+        ensure!(cluster.ask(&Member::Outside, &format!("http://{address}/{PATH}"), None).is_err());
+        Ok(())
+    })
 }

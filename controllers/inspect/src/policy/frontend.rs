@@ -7,6 +7,8 @@ use k8s_openapi::api::core::v1::{Node, Service, ServicePort, ServiceSpec};
 use kube::ResourceExt;
 use litek8s_controllers_core::internal::cidr;
 use litek8s_crds::client_address::{self, ANNOTATION_PRESERVE, TunnelReport};
+use litek8s_crds::load_balancer::Balancer;
+use litek8s_crds::openings::{At, Cause, openings};
 use litek8s_crds::policy::Port;
 use litek8s_crds::source_ranges::source_ranges;
 use litek8s_policy_compiler::model::{Connection, Model};
@@ -112,7 +114,7 @@ impl<'a> Frontend<'a> {
         let flow = |(destination, port): (IpAddr, Option<Port>)| {
             let is_meant = self.kind == Kind::Name || of_family(&self.addresses, destination).is_some();
             let source = of_family(sources, destination).filter(|_| is_meant)?;
-            let dropped = self.refusal(client, source);
+            let dropped = self.refusal(snapshot, client, source);
             Some(Flow {
                 service: Some(key(self.service)),
                 dropped,
@@ -196,9 +198,41 @@ impl<'a> Frontend<'a> {
         self.on_node.is_some() && client_address::is_requested(self.service)
     }
 
-    fn refusal(&self, client: Party<'_>, source: IpAddr) -> Option<String> {
+    /// Whether a client's connections get here. An external IP that is no VIP takes only the pods of its namespace.
+    pub(super) fn takes(&self, snapshot: &Snapshot, client: Party<'_>) -> bool {
+        let is_own = |vip: &str| {
+            vip.split('/').next().and_then(cidr::address).is_some_and(|ip| self.addresses.contains(&ip))
+        };
+        let is_in_cluster = snapshot.addresses.iter().any(|vip| is_own(&vip.spec.virtual_cidr))
+            || snapshot.nodes.iter().flat_map(node_addresses).any(|own| self.addresses.contains(&own));
+        match client {
+            _ if self.kind != Kind::ExternalIp || is_in_cluster => true,
+            Party::Pod(pod) => pod.metadata.namespace == self.service.metadata.namespace,
+            Party::Peer(_) => false,
+            Party::Node(_) | Party::Dns | Party::Outside => true,
+        }
+    }
+
+    /// Where the node port answers, if this is one that nobody has asked for.
+    fn allocated_at(&self) -> Option<At> {
+        let number = litek8s_crds::Port::node_port(self.port).filter(|_| self.kind == Kind::NodePort)?;
+        let mut all = openings(self.service, Balancer::current(self.service).as_ref()).into_iter();
+        all.find(|one| one.port == number && one.cause == Cause::AllocatedNodePort).map(|one| one.at)
+    }
+
+    fn refusal(&self, snapshot: &Snapshot, client: Party<'_>, source: IpAddr) -> Option<String> {
+        let allocated_at = self.allocated_at();
+        let vips = snapshot.addresses.iter().filter(|vip| users(vip).contains(&key(self.service)));
+        let mut lans = vips.filter_map(|vip| vip.spec.virtual_cidr.parse::<ipnet::IpNet>().ok());
+        if allocated_at == Some(At::Nearby)
+            && matches!(client, Party::Outside)
+            && !lans.any(|lan| lan.contains(&source))
+        {
+            return Some("this node port was allocated for a LoadBalancer, and answers only the cluster and the VIP's LAN".to_owned());
+        }
         let applies = match (self.kind, client) {
             (_, Party::Node(_)) => false,
+            _ if allocated_at.is_some() => true,
             (kind, Party::Outside) => matches!(kind, Kind::LoadBalancer | Kind::Name),
             (kind, _) => kind == Kind::LoadBalancer,
         };

@@ -8,7 +8,7 @@ use litek8s_crds::policy::{DomainName, Port};
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::{named_ports, node_addresses, pod_addresses};
 
-use super::flow::{Flow, of_family};
+use super::flow::{Flow, Party, of_family};
 use super::frontend::Frontend;
 use super::port::WantedPort;
 use crate::objects::{controller, is_pod_ready, key};
@@ -58,8 +58,14 @@ pub(super) fn flows(
         Target::Service(service) => Frontend::named(service, port)?.flows(snapshot, model, &sources)?,
         Target::Pod(pod, addresses) => direct(&addresses, port_of(Some(pod), port)?),
         Target::Addresses(addresses) => match Frontend::at(snapshot, &addresses, port) {
-            Some(frontend) => frontend.flows(snapshot, model, &sources)?,
-            None => direct(
+            Some(frontend)
+                if sources
+                    .iter()
+                    .all(|&source| frontend.takes(snapshot, Party::at(snapshot, model, source))) =>
+            {
+                frontend.flows(snapshot, model, &sources)?
+            }
+            Some(_) | None => direct(
                 &addresses,
                 port_of(addresses.first().and_then(|&address| model.pod_at(address)), port)?,
             ),

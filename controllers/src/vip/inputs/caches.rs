@@ -130,6 +130,7 @@ impl Caches {
             guards: self.guards.all(),
             addresses: self.addresses.all(),
             leases: self.agents.facts(),
+            balancing_addresses: OnceLock::new(),
         };
         // In this order, a change of a slice is either read here or wakes the controller.
         *lock(&self.asking) = Asking::of(&objects);

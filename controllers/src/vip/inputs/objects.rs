@@ -1,18 +1,19 @@
 //! The watched API objects, and the questions about them that several parts of the controller ask. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ipnet::IpNet;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
+use litek8s_crds::load_balancer::{self, Balancer, Facts};
 use litek8s_crds::v1::{VipGateway, VipNetwork};
-use litek8s_crds::{LinkStatus, VipConfig, VipGuard, VipPlacement, names, other_load_balancer};
+use litek8s_crds::{LinkStatus, VipConfig, VipGuard, VipPlacement, VipService, names, other_load_balancer};
 
-use super::request::{self, Request};
+use super::request::Request;
 use crate::cidr;
 use crate::runtime::PodSummary;
 use crate::runtime::liveness::LeaseFact;
@@ -48,6 +49,8 @@ pub struct Objects {
     pub(crate) pods: Option<Vec<Arc<PodSummary>>>,
     /// The agents' Leases.
     pub leases: Vec<LeaseFact>,
+    /// [`Facts::node_addresses`], read from the Nodes when the first Service needs them.
+    pub(crate) balancing_addresses: OnceLock<Arc<BTreeSet<IpAddr>>>,
 }
 
 impl Objects {
@@ -61,18 +64,33 @@ impl Objects {
         is_labelled(service) || self.balances(service)
     }
 
-    /// Whether a Service requests VIPs as a load balancer: by its `loadBalancerClass`, or without one if the VipConfig
-    /// makes this controller the default. Its addresses come from an annotation, `loadBalancerIP` or a pool, and appear
-    /// in its status.
+    /// Whether this controller is a Service's load balancer. Its addresses then come from an annotation, `loadBalancerIP`
+    /// or a pool, and appear in its status.
     pub fn balances(&self, service: &Service) -> bool {
-        let balancer = |spec: &&ServiceSpec| spec.type_.as_deref() == Some("LoadBalancer");
-        let Some(spec) = service.spec.as_ref().filter(balancer) else { return false };
-        match (&spec.load_balancer_class, self.config()) {
-            (Some(class), _) => class == names::LOAD_BALANCER_CLASS,
-            (None, Some(config)) => config.spec.default_load_balancer,
-            // While there is no VipConfig, Services that this controller already served remain its own.
-            (None, None) => request::has_condition(service),
+        let read = || Facts::new(None, self.nodes.iter().map(Arc::as_ref)).node_addresses;
+        let facts = Facts {
+            vips_are_default: self.config().map(|config| config.spec.default_load_balancer),
+            node_addresses: self.balancing_addresses.get_or_init(read).clone(),
+        };
+        Balancer::choose(service, &facts) == Some(Balancer::Vips)
+    }
+
+    /// The addresses that other load balancers serve, each with one of their Services.
+    pub(super) fn of_other_balancers(&self) -> BTreeMap<IpAddr, VipService> {
+        let is_theirs = |service: &&Arc<Service>| {
+            load_balancer::is_served_by_other(service)
+                && (!self.balances(service) || self.has_yielded(service))
+        };
+        let mut all = BTreeMap::new();
+        for service in self.services.iter().filter(is_theirs) {
+            let key =
+                VipService { namespace: service.namespace().unwrap_or_default(), name: service.name_any() };
+            for ip in load_balancer::status_addresses(service) {
+                let first = all.entry(ip).or_insert_with(|| key.clone());
+                *first = key.clone().min(first.clone());
+            }
         }
+        all
     }
 
     /// What a Service asks of this controller as its load balancer. The annotations of other Services are not ours.

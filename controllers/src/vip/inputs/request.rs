@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
-use kube::ResourceExt;
 use litek8s_crds::names;
 use litek8s_crds::service_annotations::{
-    FOREIGN_ADDRESSES, FOREIGN_POOL, KUBE_VIP_ADDRESSES, SHARING_KEY, first,
+    FOREIGN_ADDRESSES, FOREIGN_POOL, KUBE_VIP_ADDRESSES, SHARING_KEY, first, own_addresses,
+    requested_addresses,
 };
 use litek8s_crds::v1::VipNetwork;
 
@@ -27,20 +27,19 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) fn of(service: &Service, networks: &[Arc<VipNetwork>]) -> Self {
         let metadata = &service.metadata;
-        let own = first(metadata, &[names::ANNOTATION_ADDRESSES]).map(|(_, text)| text);
-        let field = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref());
+        let own = first(metadata, &[names::ANNOTATION_ADDRESSES]);
         let mut request = Self {
-            addresses: own.into_iter().chain(field).flat_map(split).collect(),
-            pool: service.annotations().get(names::ANNOTATION_NETWORK).cloned(),
+            addresses: requested_addresses(service).into_iter().map(str::to_owned).collect(),
+            pool: first(metadata, &[names::ANNOTATION_NETWORK]).map(|(_, name)| name.to_owned()),
             sharing_key: first(metadata, SHARING_KEY).map(|(_, key)| key.to_owned()),
             ignored: None,
         };
-        if let Some((key, text)) = first(metadata, FOREIGN_ADDRESSES).filter(|_| own.is_none()) {
-            let is_listed = |ip| split(text).any(|entry| cidr::address(&entry) == Some(ip));
+        if let Some((key, _)) = first(metadata, FOREIGN_ADDRESSES).filter(|_| own.is_none()) {
+            let is_listed = |ip| request.addresses.iter().any(|entry| cidr::address(entry) == Some(ip));
             if !of_earlier_release(service).all(is_listed) {
-                return Self { ignored: Some(key), ..request };
+                let addresses = own_addresses(service).into_iter().map(str::to_owned).collect();
+                return Self { addresses, ignored: Some(key), ..request };
             }
-            request.addresses = split(text).collect();
             if key == KUBE_VIP_ADDRESSES {
                 request.sharing_key.get_or_insert_with(|| key.to_owned());
             }
@@ -81,10 +80,4 @@ fn of_earlier_release(service: &Service) -> impl Iterator<Item = IpAddr> {
 fn is_in_pool(network: &VipNetwork, pool: &str, ip: IpAddr) -> bool {
     [network.metadata.name.as_deref(), network.spec.pool_name.as_deref()].contains(&Some(pool))
         && cidr::network(&network.spec.network_cidr).is_some_and(|cidr| cidr.contains(&ip))
-}
-
-/// Splits at what people put between addresses: commas, semicolons, white space, and the marks of a JSON list.
-fn split(text: &str) -> impl Iterator<Item = String> {
-    let is_separator = |c: char| c.is_whitespace() || matches!(c, ',' | ';' | '[' | ']' | '"' | '\'');
-    text.split(is_separator).filter(|part| !part.is_empty()).map(str::to_owned)
 }

@@ -191,6 +191,13 @@ impl<'a> Grants<'a> {
         if let Some(&node) = self.node_addresses.get(&ip) {
             return Err(Refusal::NodeAddress(node.to_owned()));
         }
+        // A VIP that is in place stays: ServiceLB lists whatever a kubelet reports as its node's address.
+        if let Some(other) = self.inputs.other_balancers.get(&ip)
+            && *other != service.key
+            && !self.objects.keys().any(|(_, placed)| *placed == ip)
+        {
+            return Err(Refusal::HeldByBalancer(other.clone()));
+        }
         if let Some(&network) = self.gateways.get(&ip) {
             return Err(Refusal::GatewayAddress(network.to_owned()));
         }

@@ -92,6 +92,7 @@ impl Refusal {
         match self {
             Self::HeldByService(_)
             | Self::HeldByOther(_)
+            | Self::HeldByBalancer(_)
             | Self::GatewayAddress(_)
             | Self::NodeAddress(_) => NoteKind::VipConflict,
             Self::NetworkDisabled(_) => NoteKind::NetworkDisabled,

@@ -216,6 +216,7 @@ impl Taken {
         all.extend(inputs.services.iter().flat_map(|service| &service.withheld));
         all.extend(&inputs.api_vips);
         all.extend(&inputs.servers);
+        all.extend(inputs.other_balancers.keys());
         all.extend(inputs.nodes.iter().flat_map(|node| node.addresses.iter().copied()));
         for network in networks.enabled.values() {
             let ends = [network.cidr.network(), network.cidr.broadcast()];

@@ -46,8 +46,11 @@ pub(super) fn writes<'a>(
         let Some(ingress) = ingress.filter(|ingress| !status::has_ingress(service, ingress)) else {
             return Some(write);
         };
-        if earlier.count(service, &ingress, now) > 0 {
-            // A cache that lags behind our write must not look like another writer.
+        let has_class = service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.is_some());
+        let is_default = objects.config().is_some_and(|config| config.spec.default_load_balancer);
+        if earlier.count(service, &ingress, now) > 0 || !(has_class || is_default) {
+            // A cache that lags behind our write must not look like another writer, and one that lags behind another
+            // load balancer's must not take a Service from it.
             write.metadata["resourceVersion"] = json!(service.resource_version());
         }
         if earlier.is_opposed(service, &ingress, now) {

@@ -1,10 +1,9 @@
-//! External IPs that are another's, and cluster IPs that answer every network. Pure.
+//! External IPs that are another's. Pure.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
-use litek8s_crds::source_ranges::ANNOTATION_CLUSTER_IP_SOURCES;
 use litek8s_crds::{Port, names};
 use litek8s_inspect::objects::{key, ports, title};
 
@@ -72,22 +71,6 @@ pub(super) fn taken(cluster: &Snapshot) -> Vec<Finding> {
         Some(finding(Severity::Warning, service, ADDRESS_TAKEN, message))
     });
     found.collect()
-}
-
-/// Tells the owner of a cluster from an earlier release what new ones have.
-pub(super) fn open_cluster_ips(cluster: &Snapshot) -> Option<Finding> {
-    let service = cluster.services.iter().find(|service| key(*service) == "default/kubernetes")?;
-    let mut infos = cluster.nodes.iter().filter_map(|node| node.status.as_ref()?.node_info.as_ref());
-    let has_our_proxy = infos.any(|info| crate::servers::is_litek8s(&info.kubelet_version));
-    (has_our_proxy && !service.annotations().contains_key(ANNOTATION_CLUSTER_IP_SOURCES)).then(|| {
-        let message =
-            "cluster IPs are reachable from any machine on a node's network that routes them to that node";
-        finding(Severity::Warning, service, "ClusterIpsOpen", message).with_cure(format!(
-            "run `kubectl -n default annotate service kubernetes {ANNOTATION_CLUSTER_IP_SOURCES}=` to \
-             restrict them to nodes, pods and WireGuard peers; list any other networks that need them \
-             after the ="
-        ))
-    })
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ fn clients(
         || topology.is_node_address(ip)
         || owners.grants.get(&ip).is_some_and(|grant| grant.state == GrantState::Conflict)
         || owners.gateways.values().any(|destination| destination.contains(&ip));
-    Ok(Some(if leads_elsewhere { Clients::Outside } else { Clients::Forwarded }))
+    Ok(Some(if leads_elsewhere { Clients::Outside } else { Clients::Namespace }))
 }
 
 impl External {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::index::{Event, Index};
-use crate::objects::{applied, list_all, service, slice, topology};
+use crate::objects::{applied, condition, list_all, service, slice, topology};
 
 fn compiled(events: impl IntoIterator<Item = Event>) -> Compiled {
     let mut index = Index::new(topology());
@@ -80,7 +80,7 @@ fn source_ranges_come_from_the_field_or_else_from_the_annotation() {
         web["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}});
         let compiled = compiled([applied(&web)]);
         let sources = compiled.frontends.iter().find_map(|frontend| frontend.sources.as_ref());
-        assert_eq!(sources.map(|ranges| format!("{ranges:?}")).as_deref(), expected);
+        assert_eq!(sources.map(|ranges| format!("{:?}", ranges.networks)).as_deref(), expected);
     }
 }
 
@@ -157,17 +157,32 @@ fn udp_to_a_vip_leads_to_the_host_network_pod_unless_a_udp_socket_binds_the_vip(
 #[test]
 fn a_load_balancer_has_its_addresses_and_the_ports_that_it_was_given() {
     let mut web = service("web", 1, &json!({"type": "LoadBalancer"}));
-    let ingress = json!([{"ip": "203.0.113.10"}, {"ip": "192.0.2.1", "ipMode": "Proxy"}]);
-    web["status"] = json!({"loadBalancer": {"ingress": ingress}});
+    let ingress = json!([{"ip": "192.0.2.1", "ipMode": "Proxy", "ports": []}]);
+    let conditions = condition(names::CONDITION_LOAD_BALANCER_PORTS, "True");
+    web["status"] = json!({"loadBalancer": {"ingress": ingress}, "conditions": conditions});
     let ports = HostPorts {
         load_balancers: [((Protocol::Tcp, 80), ServiceKey::new("default", "web"))].into(),
         refused_node_ports: [(Protocol::Tcp, 30001)].into(),
         ..HostPorts::default()
     };
-    let compiled = compiled([applied(&web), Event::HostPorts(Arc::new(ports))]);
-    let found =
-        ["203.0.113.10:80", "0.0.0.0:80", "192.0.2.1:80", "0.0.0.0:30001"].map(|one| at(&compiled, one));
-    assert_eq!(found, ["Reject", "Reject", "", ""]);
+    let node = json!({"metadata": {"name": "here"}, "status": {"addresses": [
+        {"type": "InternalIP", "address": "192.0.2.1"}, {"type": "ExternalIP", "address": "203.0.113.10"}]}});
+    let node = Event::Nodes(litek8s_client::Change::Applied(serde_json::from_value(node).unwrap()));
+    let found = |web: &Value| {
+        let compiled = compiled([applied(web), node.clone(), Event::HostPorts(Arc::new(ports.clone()))]);
+        ["203.0.113.10:80", "0.0.0.0:80", "192.0.2.1:80", "0.0.0.0:30001"].map(|one| at(&compiled, one))
+    };
+    assert_eq!(found(&web), ["", "Reject", "", ""]);
+    for (requested, expected) in [
+        ("192.0.2.1", ["", "", "Reject", ""]),
+        ("203.0.113.10", ["Reject", "", "Reject", ""]),
+        ("192.168.1.52", [""; 4]),
+    ] {
+        web["spec"]["loadBalancerIP"] = requested.into();
+        assert_eq!(found(&web), expected, "{requested}");
+    }
+    web["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.10"}]}});
+    assert_eq!(found(&web), ["Reject", "", "", ""]);
 }
 
 #[test]

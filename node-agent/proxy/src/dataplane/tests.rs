@@ -30,6 +30,7 @@ fn start(network: &Network) -> Dataplane {
     let mut dataplane =
         Dataplane::open(netns, topology(), Some(1 << 29), ProxyMetrics::new(&Metrics::default())).unwrap();
     list_all(&mut dataplane.index);
+    dataplane.index.cluster_ip_sources = ["0.0.0.0/0", "::/0"].map(|all| all.parse().unwrap()).into();
     dataplane
 }
 

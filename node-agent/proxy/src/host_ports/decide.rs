@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_crds::{Port, PortProtocol, PortReport, PortReports, PortState, names};
+use litek8s_crds::load_balancer::{Balancer, LABEL_PROXY_NAME};
+use litek8s_crds::{Port, PortProtocol, PortReport, PortReports, PortState};
 use litek8s_podspec::{HostPort, host_ports, is_terminal};
 
 use crate::inputs::{HostPorts, PortOwners, Protocol, ServiceKey, has_vips};
@@ -150,15 +151,23 @@ pub(super) fn has_host_ports(pod: &Pod) -> bool {
 
 pub(super) fn asks_for_ports(service: &Service) -> bool {
     let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
-    matches!(type_, Some("NodePort" | "LoadBalancer"))
-        && !service.labels().contains_key("service.kubernetes.io/service-proxy-name")
+    matches!(type_, Some("NodePort" | "LoadBalancer")) && !service.labels().contains_key(LABEL_PROXY_NAME)
 }
 
-/// The API server decides which LoadBalancer Services are the nodes', and marks them with its condition.
-fn is_for_nodes(service: &Service) -> bool {
-    let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
-        && conditions.any(|condition| condition.type_ == names::CONDITION_LOAD_BALANCER_PORTS)
+/// Whether this node is to open a Service's LoadBalancer ports. The API server decides which Services are the nodes',
+/// and marks them with its condition. A node that has not read its Node yet goes by its last report.
+fn is_for_node(service: &Service, own: &[IpAddr], held: Option<&PortReports>) -> bool {
+    let Some(Balancer::Nodes(requested)) = Balancer::current(service) else { return false };
+    let is_held = || {
+        let key = ServiceKey::of(&service.metadata).to_string();
+        held.is_some_and(|held| held.0.values().any(|report| report.service == key))
+    };
+    requested.is_empty() || requested.iter().any(|ip| own.contains(ip)) || (own.is_empty() && is_held())
+}
+
+/// Whether a Service asks for the addresses of certain nodes.
+pub(super) fn selects_nodes(service: &Service) -> bool {
+    matches!(Balancer::current(service), Some(Balancer::Nodes(requested)) if !requested.is_empty())
 }
 
 /// Whether a Service's status says that some node serves this LoadBalancer port for it.
@@ -172,10 +181,10 @@ fn is_served_by_nodes(service: &Service, port: Port) -> bool {
 }
 
 /// The claims of `services`, which are ordered by namespace and name. `held` is this node's last report. Age alone would
-/// not do, since an old Service can add a port.
+/// not do, since an old Service can add a port. `load_balancers` has the Node's addresses if it opens such ports.
 pub(super) fn claims<'a>(
     services: impl Iterator<Item = &'a Service> + Clone,
-    load_balancers: bool,
+    load_balancers: Option<&[IpAddr]>,
     held: Option<&PortReports>,
 ) -> BTreeMap<Port, Claim<'a>> {
     let ports = services.filter(|service| asks_for_ports(service)).flat_map(|service| {
@@ -187,7 +196,9 @@ pub(super) fn claims<'a>(
             Claim { service, port, is_node_port: true, for_load_balancer: false, displaces_node_port: false };
         claims.extend(Port::node_port(port).map(|number| (number, claim)));
     }
-    for (service, port) in ports.filter(|(service, _)| load_balancers && is_for_nodes(service)) {
+    for (service, port) in
+        ports.filter(|(service, _)| load_balancers.is_some_and(|own| is_for_node(service, own, held)))
+    {
         let Some(number) = Port::load_balancer(port) else { continue };
         let mut claim =
             Claim { service, port, is_node_port: false, for_load_balancer: true, displaces_node_port: false };

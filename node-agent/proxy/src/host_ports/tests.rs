@@ -51,7 +51,7 @@ fn the_machine_comes_first_then_a_node_port_then_the_first_service() {
         Service { status: None, ..service("of-a-vip", &json!([{"port": 443}])) },
     ];
     let machine = machine(&["22/TCP", "30001/TCP"]);
-    let decision = decide(&claims(services.iter(), true, None), &[], &machine);
+    let decision = decide(&claims(services.iter(), Some(&[]), None), &[], &machine);
     let refused = "30001/TCP shop/a UsedByMachine";
     assert_eq!(
         reported(&decision),
@@ -65,7 +65,7 @@ fn the_machine_comes_first_then_a_node_port_then_the_first_service() {
     );
     assert_eq!(translated(&decision), [80, 22]);
     assert_eq!(decision.ports.refused_node_ports.iter().map(|port| port.1).collect::<Vec<_>>(), [30001]);
-    let disabled = decide(&claims(services.iter(), false, None), &[], &machine);
+    let disabled = decide(&claims(services.iter(), None, None), &[], &machine);
     assert_eq!((reported(&disabled), translated(&disabled)), (vec![refused.to_owned()], vec![]));
 }
 
@@ -79,7 +79,7 @@ fn a_host_port_stays_with_its_pod_and_serves_the_pods_own_service() {
         service("a", &json!([{"port": 80, "targetPort": "http"}])),
         service("b", &json!([{"port": 81}, {"port": 82}])),
     ];
-    let decision = decide(&claims(services.iter(), true, None), &[&pod], &machine(&[]));
+    let decision = decide(&claims(services.iter(), Some(&[]), None), &[&pod], &machine(&[]));
     assert_eq!(reported(&decision), ["80/TCP shop/a Open", "81/TCP shop/b UsedByPod", "82/TCP shop/b Open"]);
     assert_eq!(translated(&decision), [82]);
 }
@@ -87,7 +87,7 @@ fn a_host_port_stays_with_its_pod_and_serves_the_pods_own_service() {
 #[test]
 fn a_program_keeps_its_port_through_a_restart_and_no_longer() {
     let services = [service("a", &json!([{"port": 22}]))];
-    let (claims, start) = (claims(services.iter(), true, None), Instant::now());
+    let (claims, start) = (claims(services.iter(), Some(&[]), None), Instant::now());
     let mut machine = MachinePorts::new(claims.keys().copied(), start);
     machine.observe(&claims, &[], start + GRACE / 2);
     assert!(translated(&decide(&claims, &[], &machine)).is_empty());
@@ -100,7 +100,7 @@ fn a_program_keeps_its_port_through_a_restart_and_no_longer() {
 #[test]
 fn a_user_keeps_a_port_that_it_had_first_and_takes_none_from_a_service() {
     let services = [service("a", &json!([{"port": 8080}, {"port": 8443, "nodePort": 30001}]))];
-    let (claims, now) = (claims(services.iter(), true, None), Instant::now());
+    let (claims, now) = (claims(services.iter(), Some(&[]), None), Instant::now());
     let mut machine = machine(&[]);
     machine.observe(&claims, &sockets(&["8080/TCP"], Owner::User), now);
     let first = decide(&claims, &[], &machine);
@@ -120,14 +120,14 @@ fn a_user_keeps_a_port_that_it_had_first_and_takes_none_from_a_service() {
 fn no_port_is_opened_that_the_report_has_no_room_for() {
     let ports: Value = (1..=PortReports::MAX + 2).map(|port| json!({"port": port})).collect();
     let services = [service("a", &ports)];
-    let decision = decide(&claims(services.iter(), true, None), &[], &machine(&[]));
+    let decision = decide(&claims(services.iter(), Some(&[]), None), &[], &machine(&[]));
     assert_eq!((translated(&decision).len(), decision.surplus), (PortReports::MAX, 2));
 }
 
 #[test]
 fn a_program_on_one_address_has_the_port_only_there() {
     let services = [service("a", &json!([{"port": 53}]))];
-    let (claims, now) = (claims(services.iter(), true, None), Instant::now());
+    let (claims, now) = (claims(services.iter(), Some(&[]), None), Instant::now());
     for (address, state) in [("192.168.122.1", "Open"), ("192.0.2.1", "UsedByMachine")] {
         let mut machine = machine(&[]);
         machine.node_addresses = vec!["192.0.2.1".parse().unwrap()];
@@ -151,7 +151,7 @@ fn created(year: u16, mut service: Service) -> Service {
 }
 
 fn decide_after(before: Option<&Decision>, services: &[&Service]) -> Decision {
-    decide(&claims(services.iter().copied(), true, before.map(Decision::reports)), &[], &machine(&[]))
+    decide(&claims(services.iter().copied(), Some(&[]), before.map(Decision::reports)), &[], &machine(&[]))
 }
 
 #[test]
@@ -204,4 +204,19 @@ fn nodes_that_gave_a_port_to_different_services_come_to_agree() {
         let before = decide_after(None, &[held]);
         assert_eq!(reported(&decide_after(Some(&before), &[&served[1], &served[0]])), ["80/TCP shop/z Open"]);
     }
+}
+
+#[test]
+fn services_that_select_different_nodes_share_a_port() {
+    let services = [("a", "192.0.2.1"), ("b", "192.0.2.2"), ("c", "192.168.1.52")].map(|(name, address)| {
+        let mut service = service(name, &json!([{"port": 80}]));
+        service.spec.as_mut().unwrap().load_balancer_ip = Some(address.to_owned());
+        service
+    });
+    let on =
+        |host| decide(&claims(services.iter(), Some(&[[192, 0, 2, host].into()]), None), &[], &machine(&[]));
+    assert_eq!(reported(&on(2)), ["80/TCP shop/b Open"]);
+    assert!(reported(&on(3)).is_empty());
+    let offline = decide(&claims(services.iter(), Some(&[]), Some(on(2).reports())), &[], &machine(&[]));
+    assert_eq!(offline, on(2));
 }

@@ -12,6 +12,7 @@ use crate::checkpoint::{Saved, VERSION};
 use crate::compile::api_service;
 use crate::inputs::{OwnPods, ServiceKey};
 use crate::owners::grants_by_conditions;
+use crate::pods::Pods;
 use crate::ranking::{Rank, Target};
 use crate::topology::Place;
 
@@ -46,6 +47,9 @@ impl Index {
             self.node.servers = saved.servers;
             self.node.servers.extend(saved.api_servers.iter().map(SocketAddr::ip));
         }
+        if self.node.pods.is_empty() {
+            self.node.pods = saved.pods;
+        }
         let mut restored = self.missing.clone();
         restored.remove(&Input::HostPorts);
         if restored.contains(&Input::Services) {
@@ -79,6 +83,7 @@ impl Index {
             vips: Some(self.node.owners.grants.clone()),
             gateways: self.node.owners.gateways.clone(),
             servers: self.node.servers.clone(),
+            pods: if self.with_pods.is_empty() { Pods::default() } else { self.node.pods.clone() },
             // The port of the relay is free for any program once this process has ended.
             api_servers: servers.filter(|server| topology.place(server.ip(), None) != Place::Here).collect(),
         }
@@ -91,6 +96,7 @@ impl Index {
         let changed = self.node.observations.set_reachability(view);
         if !changed.is_empty() {
             self.touch_nodes(|node| changed.contains(node));
+            self.dirty.extend(self.node.owners.services_held_by(&changed));
         }
     }
 
@@ -111,6 +117,7 @@ impl Index {
         }
         self.node.observations.disconnected.extend(gone);
         self.node.observations.own_pods = pods;
+        self.dirty.extend(self.with_pods.iter().cloned());
         self.touch_own_node();
     }
 

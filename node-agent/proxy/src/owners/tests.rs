@@ -11,7 +11,7 @@ use serde_json::{Value, from_value, json};
 use super::*;
 use crate::index::{Event, Index};
 use crate::inputs::{HostPorts, PortUsers, Protocol};
-use crate::objects::{applied, deleted, list_all, service, slice, topology};
+use crate::objects::{applied, condition, deleted, list_all, service, slice, topology, vip_address};
 use crate::ruleset::Ruleset;
 
 const MACHINE: &str = "192.0.2.1";
@@ -35,19 +35,6 @@ fn node(name: &str, number: u8, addresses: &[&str], type_: &str) -> Event {
     let node = json!({"metadata": {"name": name}, "spec": {"podCIDRs": [format!("10.42.{number}.0/24")]},
         "status": {"addresses": addresses}});
     Event::Nodes(Change::Applied(Arc::new(from_value(node).unwrap())))
-}
-
-fn condition(type_: &str, status: &str) -> Value {
-    json!([{"type": type_, "status": status, "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}])
-}
-
-fn vip_address(namespace: &str, name: &str, vip: &str, holds: &str) -> Arc<litek8s_crds::VipPlacement> {
-    let spec = json!({"service": {"namespace": namespace, "name": name}, "index": 1, "network": "lan", "node": "there",
-        "interface": "eth0", "virtualCIDR": format!("{vip}/24"), "gatewayIP": "203.0.113.254", "firewallMark": 1,
-        "routeTable": 1, "routingPriority": 1});
-    let address = json!({"apiVersion": "netwrangler.dev/v1", "kind": "VipAddress", "spec": spec,
-        "metadata": {"namespace": namespace, "name": name}, "status": {"conditions": condition(holds, "True")}});
-    Arc::new(serde_json::from_str(&address.to_string()).unwrap())
 }
 
 fn shop() -> Value {
@@ -118,7 +105,7 @@ fn rules_for(table: &Table, addresses: &[&str]) -> Vec<(String, Key, litek8s_nft
     all.filter(|(_, key, _)| addresses.iter().any(|address| key[0] == Datum::from(ip(address)))).collect()
 }
 
-/// Whether the connections of outside clients, of pods and of the node to a TCP port of another machine are translated.
+/// Whether the connections of outside clients, of all pods and of the node to a TCP port of another machine are translated.
 fn translates(table: &Table, address: &str, port: u16) -> [bool; 3] {
     let key = vec![ip(address).into(), Datum::Protocol(6), Datum::port(port)];
     let has = |set: &str| table.sets[set].elements.contains_key(&key);
@@ -184,7 +171,7 @@ fn what_is_free_is_served_and_the_rest_has_a_reason() {
     let mut proxy = Proxy::new();
     let table = proxy.apply([applied(&of_tenant(5, &[MACHINE, SERVER, VIP, "198.51.100.7"], &[22, 8000]))]);
     assert!(translates(&table, MACHINE, 8000)[0]);
-    assert_eq!(translates(&table, "198.51.100.7", 22), [true, true, false]);
+    assert_eq!(translates(&table, "198.51.100.7", 22), [true, false, false]);
     assert_eq!([VIP, BALANCER].map(|address| translates(&table, address, 80)), [[true; 3]; 2]);
     let reasons = proxy.1.refusals(&ServiceKey::new("alice", "s5")).iter().map(ToString::to_string);
     let reasons = Vec::from_iter(reasons).join("\n");
@@ -201,7 +188,7 @@ fn a_vip_stays_its_services_while_it_moves_and_is_free_after_that_is_gone() {
     let before = rules_for(&proxy.apply([applied(&of_tenant(5, &[VIP], &[22, 80]))]), &[VIP]);
     let moving = Event::VipAddresses(Change::Deleted(vip_address("default", "shop", VIP, "Other")));
     assert_eq!(rules_for(&proxy.apply([moving]), &[VIP]), before);
-    assert_eq!(translates(&proxy.apply([deleted(&shop())]), VIP, 22), [true, true, false]);
+    assert_eq!(translates(&proxy.apply([deleted(&shop())]), VIP, 22), [true, false, false]);
     assert!(proxy.0.node().owners.grants.is_empty());
 }
 

@@ -1,12 +1,11 @@
 //! The pieces of the table that Services need, and their form in nftables.
 //!
 //! An ordinary Service is only elements of hash maps. Chains and sets of its own, whose cost in the kernel grows with
-//! their number, exist only for session affinity and source ranges.
+//! their number, exist only for session affinity and for limits on clients.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ipnet::IpNet;
 use litek8s_nft::{
     Chain, Datum, Family, Field, Key, Match, Nat, Rule, Selector, Set, Statement, Table, Value, Verdict,
 };
@@ -15,8 +14,8 @@ use super::layout::{
     CLUSTER_IPS, DETACHED_PODS, DIRECT_FROM_NODE, DIRECT_FROM_PODS, FOREIGN_IPS, HAIRPINS, HOST_PODS,
     KUBELETS, Lookup, MACHINE_SOCKETS, MASQUERADED, REFUSE, Stage, name,
 };
-use super::{devices, preserved};
-use crate::frontend::{Action, Address, Affinity, Clients, Compiled, Frontend, Pool};
+use super::{devices, namespaces, preserved};
+use crate::frontend::{Action, Address, Affinity, Clients, Compiled, Frontend, Kind, Pool, Sources};
 use crate::inputs::Protocol;
 use crate::topology::{Kubelets, Place};
 
@@ -62,8 +61,14 @@ pub(super) enum Entry {
     Endpoint(Stage, Address, u32, SocketAddr),
     /// The chain that picks one of so many endpoints.
     Pick(Lookup, u32),
-    /// The chain with this name, which admits these networks.
-    Sources(Arc<str>, Arc<[IpNet]>),
+    /// The chain with this name, which admits these clients.
+    Sources(Arc<str>, Arc<Sources>),
+    /// The rules for frontends that take the connections of one namespace.
+    Namespaces,
+    /// The chain with this name, which admits the pods of a namespace.
+    Namespace(Arc<str>, Family, Arc<[IpAddr]>),
+    /// A frontend, and the name of that chain for its namespace.
+    NamespaceFrontend(Address, Arc<str>),
     /// The chain with this name, which picks an endpoint of a pool with affinity.
     Affinity(Arc<str>, Family, Arc<Pool>),
     /// The set with this name, of the clients that stay with one endpoint.
@@ -119,12 +124,20 @@ pub(super) fn of_frontend(frontend: &Frontend) -> Vec<Entry> {
     entries.extend(frontend.except.iter().map(|&ip| Entry::MachineSocket(Address { ip, ..address })));
     entries.extend(frontend.preserves_clients.then_some(Entry::Preserved(address)));
     entries.extend((frontend.clients != Clients::All).then_some(Entry::Direct(DIRECT_FROM_NODE, address)));
-    entries
-        .extend((frontend.clients == Clients::Outside).then_some(Entry::Direct(DIRECT_FROM_PODS, address)));
+    entries.extend(frontend.clients.leaves_pods().then_some(Entry::Direct(DIRECT_FROM_PODS, address)));
     if let Some(sources) = &frontend.sources {
-        let chain: Arc<str> = name(&format!("sources/{}", frontend.claim.service), address.family()).into();
+        let stem = if frontend.claim.kind == Kind::NodePort { "node-port-sources" } else { "sources" };
+        let chain: Arc<str> = name(&format!("{stem}/{}", frontend.claim.service), address.family()).into();
+        // A health check may be the only frontend of its family.
+        entries.push(Entry::Family(address.family()));
         entries.push(Entry::Sources(chain.clone(), sources.clone()));
         entries.push(Entry::Frontend(Stage::Restricted, address, Target::Chain(chain)));
+    }
+    if let Some(pods) = frontend.pods.as_ref().filter(|pods| !pods.is_empty()) {
+        let chain: Arc<str> =
+            namespaces::chain_name(&frontend.claim.service.namespace, address.family()).into();
+        entries.push(Entry::Namespace(chain.clone(), address.family(), pods.clone()));
+        entries.extend([Entry::Namespaces, Entry::NamespaceFrontend(address, chain)]);
     }
     for (stage, action) in [(Stage::Local, &frontend.outside), (Stage::Any, &frontend.action)] {
         let target = match action {
@@ -200,7 +213,7 @@ impl Entry {
     /// Adds the entry to a table that has the skeleton of its family.
     pub(super) fn add_to(&self, table: &mut Table) {
         match self {
-            Self::Family(_) | Self::Tunnel | Self::Devices => {}
+            Self::Family(_) | Self::Tunnel | Self::Devices | Self::Namespaces => {}
             Self::DeviceMark(mark) => {
                 table.chains.insert(devices::mark_chain_name(*mark), devices::mark_chain(*mark));
             }
@@ -260,12 +273,15 @@ impl Entry {
             Self::Pick(lookup, count) => {
                 table.chains.insert(lookup.pick(*count), lookup.pick_chain(*count));
             }
-            Self::Sources(chain, networks) => {
-                let admit =
-                    networks.iter().map(|net| Rule::new([Match::source(*net)], [Verdict::Return.into()]));
-                table
-                    .chains
-                    .insert(chain.to_string(), Chain::regular(admit.chain([Rule::always(Verdict::Drop)])));
+            Self::Sources(chain, sources) => {
+                table.chains.insert(chain.to_string(), super::clients::admit(sources));
+            }
+            Self::Namespace(chain, family, pods) => {
+                table.chains.insert(chain.to_string(), namespaces::chain(*family, pods));
+            }
+            Self::NamespaceFrontend(address, chain) => {
+                let map = name(namespaces::FRONTENDS, address.family());
+                put(table, &map, Lookup::key(*address), Verdict::Jump(chain.to_string()).into());
             }
             Self::Affinity(chain, family, pool) => {
                 table.chains.insert(chain.to_string(), affinity_chain(*family, pool));

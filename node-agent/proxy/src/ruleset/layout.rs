@@ -20,6 +20,7 @@ use crate::tunnel::LINK;
 /// The table's name, in family `inet`.
 pub(crate) const TABLE: &str = "litek8s-services";
 pub(super) const REFUSE: &str = "refuse";
+pub(super) const TO_SERVICE: &str = "to-service";
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 pub(super) const DETACHED_PODS: &str = "detached-pods";
 pub(super) const DIRECT_FROM_NODE: &str = "direct-from-node";
@@ -45,7 +46,7 @@ const SNAT_PRIORITY: i32 = 100;
 /// The lookups that a new connection meets, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// `loadBalancerSourceRanges`
+    /// `loadBalancerSourceRanges`, and the limits of allocated node ports.
     Restricted,
     /// `externalTrafficPolicy: Local`, for clients outside this node.
     Local,
@@ -65,6 +66,10 @@ pub(super) struct Lookup {
 impl Lookup {
     pub(super) fn new(stage: Stage, address: Address) -> Self {
         Self { stage, family: address.family(), of_node: address.is_of_node() }
+    }
+
+    pub(super) fn of_addresses(stage: Stage, family: Family) -> Self {
+        Self { stage, family, of_node: false }
     }
 
     /// The name of the verdict map.
@@ -104,12 +109,12 @@ impl Lookup {
             .collect()
     }
 
-    fn selectors(self) -> Vec<Selector> {
+    pub(super) fn selectors(self) -> Vec<Selector> {
         let ip = (!self.of_node).then_some(Selector::Destination(self.family));
         ip.into_iter().chain([Selector::Protocol, Selector::DestinationPort]).collect()
     }
 
-    fn rule(self, matches: impl IntoIterator<Item = Match>) -> Rule {
+    pub(super) fn rule(self, matches: impl IntoIterator<Item = Match>) -> Rule {
         Rule::new(matches, [Statement::VerdictMap(self.selectors(), self.frontends())])
     }
 
@@ -221,10 +226,10 @@ fn service_addresses(table: &mut Table, family: Family, pods: Option<IpNet>) {
         Match::member(any.selectors(), name(stem, family))
     });
     let is_local = || Match::from(Test::LocalDestination);
-    let inside = pods.map(Match::source).into_iter().chain([DEVICE, GATEWAY_LINK].map(Match::input));
+    let inside = pods.map(Match::source).into_iter().chain([DEVICE, GATEWAY_LINK, LINK].map(Match::input));
     let direct =
         inside.map(|client| Rule::new([client, from_pods.clone(), !is_local()], [Verdict::Return.into()]));
-    let chain = name("to-service", family);
+    let chain = name(TO_SERVICE, family);
     table.chains.insert(chain.clone(), Chain::regular(direct.chain(arriving)));
     let arriving = [skip.clone(), Rule::always(Verdict::Jump(chain)), other_port.clone()];
     let own = [skip, any.rule([!from_node.clone()]), any.rule([from_node, is_local()]), other_port];

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::index::{Event, Index};
-use crate::objects::{applied, deleted, list_all, node, service, slice, topology};
+use crate::objects::{applied, deleted, list_all, node, pod, service, slice, topology};
 
 struct Core(Index, Ruleset);
 
@@ -80,7 +80,9 @@ fn event() -> impl Strategy<Value = Event> {
         });
     let objects = (prop_oneof![services, slices], prop::bool::weighted(0.75))
         .prop_map(|(object, exists): (Value, bool)| if exists { applied(&object) } else { deleted(&object) });
-    prop_oneof![9 => objects, 1 => (1..4u8).prop_map(|number| node("here", number))]
+    let pods = (prop::sample::select(vec!["default", "other"]), 5..8)
+        .prop_map(|(namespace, host)| pod(namespace, &format!("10.42.1.{host}")));
+    prop_oneof![9 => objects, 2 => pods, 1 => (1..4u8).prop_map(|number| node("here", number))]
 }
 
 proptest! {

@@ -57,10 +57,12 @@ pub(super) fn merge(
         tokio::time::sleep(VIPS_TIMEOUT).await;
         Event::VipsTimeout
     };
+    let own_pods = Selector::all().fields(&format!("spec.nodeName={}", client.node_name()));
     stream::select_all([
         changes(client).map(Event::Services).boxed(),
         changes(client).map(Event::Slices).boxed(),
         stream_of(client.nodes()).map(Event::Nodes).boxed(),
+        stream_of(client.watch(own_pods)).map(Event::Pods).boxed(),
         changes(client).map(Event::VipAddresses).boxed(),
         changes(client).map(Event::VipGateways).boxed(),
         stream::once(vips_timeout).boxed(),

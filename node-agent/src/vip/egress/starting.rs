@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
+use litek8s_crds::load_balancer::{Balancer, requests_address};
 use litek8s_crds::names;
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +65,9 @@ impl Requirement {
         let if_default_balancer = match (spec.type_.as_deref(), spec.load_balancer_class.as_deref()) {
             _ if has(names::LABEL_INGRESS, names::ENABLED) => false,
             (Some("LoadBalancer"), Some(names::LOAD_BALANCER_CLASS)) => false,
-            (Some("LoadBalancer"), None) => true,
+            (Some("LoadBalancer"), None) => {
+                !(requests_address(service) && Balancer::current(service) == Some(Balancer::Vips))
+            }
             _ => return None,
         };
         let selector = spec.selector.clone().filter(|selector| !selector.is_empty())?;

@@ -70,10 +70,9 @@ async fn the_commands_for_workloads_end_their_findings() -> Result<()> {
         kubectl patch deployment longhorn-driver-deployer --type=json \\
           -p '[{{op: replace, path: /spec/template/spec/containers/0/name, value: longhorn-driver-deployer}}]'
         kubectl create deployment web {SLEEP}; kubectl rollout status deployment/web --timeout=2m
-        kubectl rollout pause deployment/web; kubectl set env deployment/web VERSION=2
-        kubectl annotate service kubernetes litek8s.dev/cluster-ip-source-ranges-"
+        kubectl rollout pause deployment/web; kubectl set env deployment/web VERSION=2"
     ))?;
-    for reason in ["RolloutPaused", "ClusterIpsOpen", "KubeletRootDirUnset"] {
+    for reason in ["RolloutPaused", "KubeletRootDirUnset"] {
         owner.fix(reason)?;
     }
     owner.commands("CrashLoopBackOff")?;

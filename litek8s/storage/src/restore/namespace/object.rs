@@ -6,6 +6,7 @@ mod tests;
 use k8s_openapi::api::core::v1::Service;
 use kube::api::ApiResource;
 use litek8s_crds::names::ANNOTATION_PREVIOUS_ADDRESSES;
+use litek8s_crds::node_ports;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -150,6 +151,9 @@ impl Saved {
         } else if self.is(CLAIM) {
             // A clone's source may be gone, and the claim gets its data from the restore.
             remove(&mut object["spec"], &["volumeName", "dataSource", "dataSourceRef"]);
+        } else if let Some(ports) = self.service().as_ref().and_then(node_ports::missing_annotation) {
+            // In a backup of 0.4.0, only `managedFields` say which node ports nobody has asked for.
+            object["metadata"]["annotations"][node_ports::ANNOTATION_ALLOCATED] = ports.into();
         } else if self.is("Pod") {
             remove(&mut object["spec"], &["ephemeralContainers"]);
             let mut managers = self.json["metadata"]["managedFields"].as_array().into_iter().flatten();

@@ -103,10 +103,12 @@ impl Network {
         // Each link is point to point: the node's address and the host's, in each family.
         let plug = |name: &'static str, ends: [[&str; 2]; 2]| {
             let host = Host::new();
-            node.sh(&format!("ip link add to-{name} up type veth peer name eth0 netns {}", host.0.name()));
+            // The proxy knows the pods by the name of their bridge.
+            let link = if name == "b" { "litek8s0".to_owned() } else { format!("to-{name}") };
+            node.sh(&format!("ip link add {link} up type veth peer name eth0 netns {}", host.0.name()));
             host.sh("ip link set eth0 up");
             for [own, other] in ends {
-                node.sh(&format!("ip addr add {own} dev to-{name}; ip route add {other} dev to-{name}"));
+                node.sh(&format!("ip addr add {own} dev {link}; ip route add {other} dev {link}"));
                 host.sh(&format!("ip addr add {other} dev eth0; ip route add {own} dev eth0"));
                 if name != "server" {
                     host.sh(&format!("ip route add default via {own}"));

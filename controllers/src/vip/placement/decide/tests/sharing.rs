@@ -384,3 +384,29 @@ fn with_pool_only_no_service_has_an_address_outside_the_pool() {
     world.assert_reports("outside", "OutsidePool");
     world.assert_reports("outside", "outside the pool of VipNetwork public");
 }
+
+#[test]
+fn a_chart_for_metallb_gets_its_vip_where_the_nodes_would_serve_it() {
+    let mut world = World::new();
+    world.objects.nodes.push(read(json!({
+        "metadata": {"name": "d", "annotations": {litek8s_crds::names::ANNOTATION_SERVICE_PORTS: "{}"}},
+        "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.4"}]},
+    })));
+    for (name, key, value) in [
+        ("old", "metallb.universe.tf/loadBalancerIPs", "203.0.113.10"),
+        ("pool", "metallb.io/address-pool", "wan"),
+        ("nowhere", IPS, "198.51.100.1"),
+        ("node", IPS, "192.0.2.4"),
+        ("theirs", IPS, "203.0.113.100"),
+        ("late", IPS, "203.0.113.100"),
+    ] {
+        let service = world.add(name, json!({key: value}), port(80), &["a"]).service(name);
+        service.spec.as_mut().unwrap().load_balancer_class = None;
+    }
+    let of_metallb = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.100"}]}});
+    world.service("theirs").status = serde_json::from_value(of_metallb).unwrap();
+    assert_eq!(world.settle(), "old=.10 pool=.101 nowhere= node= theirs=.100 late= old-1@a pool-1@a");
+    world.assert_reports("nowhere", "no VipNetwork contains the address");
+    world.assert_reports("late", "another load balancer serves the address for Service default/theirs");
+    assert_eq!(world.service("node").status, None);
+}

@@ -74,6 +74,14 @@ fn a_token_is_issued_again_and_a_claim_is_bound_again() {
 }
 
 #[test]
+fn a_node_port_that_nobody_wrote_is_restored_as_allocated() {
+    let service = json!({"metadata": {"managedFields": [{"fieldsV1": {}}]},
+        "spec": {"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]}});
+    let restored = saved("v1 Service web", service).desired();
+    assert_eq!(restored["metadata"]["annotations"][node_ports::ANNOTATION_ALLOCATED], "30080/TCP");
+}
+
+#[test]
 fn a_service_gives_up_only_the_allocation_that_is_taken() {
     let mut service = json!({"spec": {"clusterIP": "10.0.0.1", "ports": [{"nodePort": 30080}]}});
     assert!(!release_allocations(&mut service, "spec.selector: Invalid value"));
