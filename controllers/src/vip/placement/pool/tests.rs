@@ -66,8 +66,14 @@ fn addresses_that_other_devices_use_are_skipped() {
     assert_eq!(placements(&inputs), "a: .22#1");
     inputs.services.push(unnamed("two"));
     assert_eq!(said(&decide(&inputs, &memory)), ["one: 203.0.113.22", "two: 203.0.113.23"]);
+
+    // Even a freed address is better, but only for ten minutes.
+    inputs.networks[0].spec.base.pool = vec!["203.0.113.20-203.0.113.22".into()];
+    inputs.services.remove(0);
+    inputs.addresses.clear();
+    assert_eq!(said(&decide(&inputs, &memory)), ["two: 203.0.113.22"]);
     inputs.now += SignedDuration::from_mins(10);
-    assert_eq!(said(&decide(&inputs, &memory)), ["one: 203.0.113.22", "two: 203.0.113.20"]);
+    assert_eq!(said(&decide(&inputs, &memory)), ["two: 203.0.113.20"]);
 }
 
 #[test]
@@ -176,6 +182,7 @@ fn a_service_that_was_given_an_address_is_not_robbed_of_it() {
 fn what_another_implementation_gave_stays_if_it_can_be_a_vip() {
     let mut inputs = world(&["web"], &["203.0.113.20/31"]);
     inputs.nodes[1].addresses = vec!["203.0.113.3".parse().unwrap(), "192.0.2.1".parse().unwrap()];
+    inputs.networks[0].spec.base.pool.push("203.0.113.60".into());
     inputs.services.push(service("listing", &["203.0.113.60"], &[("a", 1)]));
     let mut given = |ip: &str| {
         let had = vec![ip.parse().unwrap()];
