@@ -94,6 +94,8 @@ mod ipv6;
 mod kubectl_read;
 #[path = "e2e/kubectl_write.rs"]
 mod kubectl_write;
+#[path = "e2e/leaks.rs"]
+mod leaks;
 #[path = "e2e/lean_hosts.rs"]
 mod lean_hosts;
 #[path = "e2e/lost_machine.rs"]
