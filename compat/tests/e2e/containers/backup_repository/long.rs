@@ -280,7 +280,7 @@ impl Test {
         Background::start(command)
     }
 
-    fn snapshots(&self, tags: &str) -> Result<Vec<Value>> {
+    pub(super) fn snapshots(&self, tags: &str) -> Result<Vec<Value>> {
         Ok(serde_json::from_str(&self.shell(&format!("restic --no-lock snapshots --json --tag {tags}"))?)?)
     }
 
