@@ -7,7 +7,7 @@ interface Routes {
   policy: Matrix;
   placements: { services: { addresses: { address: string; node: string | null; explanation: string }[] }[] };
   findings: { areas: { area: string; summary: string; severity?: Finding["severity"] }[]; findings: Finding[] };
-  network: { servers: Item[]; network: Item[]; unread?: string[] };
+  network: { servers: Item[]; network: Item[]; unread?: string[]; public: PublicPorts };
   inventory: { entrances: Entrance[]; claims: Claim[]; unbound: UnboundVolume[]; notices: Notice[] };
   chain: { findings: Finding[]; chain?: ChainLink[]; nearby?: Finding[] };
   restore_points: { points: RestorePoint[]; gaps: string[] };
@@ -21,6 +21,20 @@ interface Routes {
   query: { data: { result: { metric: Labels; value: [number, string] }[] } };
   query_range: { data: { result: RangeSeries[] }; warnings?: string[] };
   metric_names: { data: string[] };
+}
+
+/** As in `litek8s doctor -o json`. */
+interface PublicPorts {
+  addresses: { address: string; kind: string; description: string; ports: PublicPort[] }[];
+  unread: string[];
+}
+
+interface PublicPort {
+  port?: string;
+  kind: string;
+  object: string;
+  sourceRanges?: string[];
+  note?: string;
 }
 
 /** As in `litek8s restore list -o json`. */

@@ -131,6 +131,8 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
     let _web = cluster.responder(&NODE, 80)?;
     let answers = ["vips      ok       1 of 1 ready", "1 of 1 TCP ports are reachable from this machine"];
     admin.reads("doctor --connect", true, &answers)?;
+    let public = ["203.0.113.10: a VIP on node-1\n  80/TCP  ExternalIP  Service default/web\n", "6443/TCP"];
+    admin.reads("doctor --no-probes", true, &public)?;
 
     mistaken_labels_are_named(&cluster, &admin)?;
     kubectl.ok(&["create", "rolebinding", "dev", "--clusterrole=view", "--user=dev"])?;

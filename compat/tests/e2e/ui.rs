@@ -250,6 +250,8 @@ fn findings_lead_and_the_network_is_shown(browser: &mut Chromium, cluster: &Clus
     browser.sees("[data-kind=VipGateway] .problem", "NoPod")?;
     browser.sees("[data-kind=MeshPeer]", "through node-3, not connected")?;
     browser.sees("[data-kind=BgpPeer] .problem", "Unused")?;
+    browser.sees(&format!("[data-address='{VIP}']"), "Service default/web")?;
+    browser.sees("[data-address='192.0.2.250']", "6443/TCP")?;
     browser.click("nav a", "Overview")?;
     browser.sees("aside .findings li:first-child", "VipGateway office")?;
     browser.sees("aside .findings li", "BgpPeer router")

@@ -17,7 +17,6 @@ pub mod objects;
 mod path_kinds;
 mod paths;
 mod policy;
-#[cfg(clippy)]
 mod public_ports;
 mod quotation;
 mod released;
@@ -45,7 +44,6 @@ pub use network::Network;
 pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stand_in_for};
 pub use path_kinds::{DirectPath, direct_paths};
 pub use policy::{ExplainPolicy, explain_policy};
-#[cfg(clippy)]
 pub use public_ports::{PublicPorts, is_public};
 #[doc(hidden)]
 pub use quotation::Quotation;

@@ -64,7 +64,7 @@ pub use command::{Options, run};
 pub use diagnosis::Diagnosis;
 use evidence::Evidence;
 pub use litek8s_inspect::{Area, Finding, Severity};
-use litek8s_inspect::{Scope, Snapshot, VipDiagnosis};
+use litek8s_inspect::{PublicPorts, Scope, Snapshot, VipDiagnosis};
 use progress::Progress;
 pub use report::{AreaSummary, Report};
 pub use storage::longhorn_lacks_root;
@@ -154,7 +154,8 @@ async fn examine(
         let config_maps = evidence::config_maps(&client, &cluster, namespace).await;
         judge(&client, &cluster, &Evidence { servers, kinds, config_maps }, inquiry).await
     });
-    let report = progress.during("logs and details about pods", Some(&cluster), judged).await;
+    let mut report = progress.during("logs and details about pods", Some(&cluster), judged).await;
+    report.public = namespace.is_none().then(|| PublicPorts::of(&cluster));
     (report, Some(cluster))
 }
 

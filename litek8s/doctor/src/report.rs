@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use litek8s_client::diagnostics::{AgentStatus, Entry, State};
-use litek8s_inspect::{Listed, printable};
+use litek8s_inspect::{Listed, PublicPorts, printable};
 use serde::Serialize;
 
 use crate::inspections::Inspections;
@@ -51,6 +51,9 @@ pub struct Report {
     /// The last backup of each local claim.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) backups: Vec<backups::ClaimBackup>,
+    /// What the cluster offers on its public addresses, if the whole cluster was asked about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) public: Option<PublicPorts>,
     /// What is no fault of the cluster, and yet may be why one application does not answer. Only a chain shows it.
     #[serde(skip)]
     pub(crate) chain_only: Vec<Finding>,
@@ -205,6 +208,7 @@ impl fmt::Display for Report {
             writeln!(formatter, "{area:8}  {state:7}  {}", printable(summary))?;
         }
         backups::print(&self.backups, formatter)?;
+        self.public.iter().try_for_each(|public| write!(formatter, "{public}"))?;
         chain::print(&self.chain, formatter)?;
         if let Some(status) = &self.agent {
             print_agent(status, formatter)?;

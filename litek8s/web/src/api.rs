@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kube::Client;
 use litek8s_daemon::servers::SERVERS_PATH;
 use litek8s_doctor::{Diagnosis, Mode, Report};
-use litek8s_inspect::{Network, NodeState, Scope, Snapshot, request};
+use litek8s_inspect::{NodeState, Scope, Snapshot, request};
 use serde_json::Value;
 
 use crate::connect::Target;
@@ -158,7 +158,7 @@ impl Api {
     async fn network(&self) -> Result<Bytes, Failure> {
         let (version, client) = (self.vips_version(), self.client.clone());
         let describe =
-            async move { json(&Network::of(&Snapshot::read(&client, Scope::Workloads, None).await)) };
+            async move { json(&view::network(&Snapshot::read(&client, Scope::Workloads, None).await)) };
         self.network.get(version, Box::pin(describe)).await
     }
 

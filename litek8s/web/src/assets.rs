@@ -40,6 +40,7 @@ const FILES: &[(&str, &str)] = files![
     "views/network.js",
     "views/nodes.js",
     "views/policy.js",
+    "views/public-ports.js",
     "views/query.js",
     "views/restore-points.js",
     "views/search.js",

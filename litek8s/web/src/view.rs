@@ -8,7 +8,9 @@ pub(crate) mod policy;
 mod vips;
 pub(crate) mod workloads;
 
-use litek8s_inspect::{Access, DirectPath, MeshLink, Snapshot, direct_paths, mesh_links};
+use litek8s_inspect::{
+    Access, DirectPath, MeshLink, Network, PublicPorts, Snapshot, direct_paths, mesh_links,
+};
 use serde::Serialize;
 
 use crate::connect::Target;
@@ -60,6 +62,18 @@ pub(crate) fn cluster(objects: &Snapshot, target: &Target, hidden: &Hidden) -> C
             ("Event", objects.events.access()),
         ]),
     }
+}
+
+/// How clients reach the cluster, and how its pods reach out.
+#[derive(Debug, Serialize)]
+pub(crate) struct NetworkView {
+    #[serde(flatten)]
+    network: Network,
+    public: PublicPorts,
+}
+
+pub(crate) fn network(objects: &Snapshot) -> NetworkView {
+    NetworkView { network: Network::of(objects), public: PublicPorts::of(objects) }
 }
 
 /// A complete listing of a JSON array.

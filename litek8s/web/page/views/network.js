@@ -4,6 +4,7 @@ import { use } from "../api.js";
 import { h } from "../dom.js";
 import { SEVERITY_TONES } from "../findings.js";
 import { banner, card, empty, pill, when, withCode } from "../parts.js";
+import { publicPorts } from "./public-ports.js";
 
 /** The kinds, each with its title and with how to get one. */
 const SECTIONS = [
@@ -15,12 +16,13 @@ const SECTIONS = [
 ];
 
 export function networkView() {
-  return when(use("network", 3), ({ servers, network, unread = [] }) => {
+  return when(use("network", 3), ({ servers, network, unread = [], public: offered }) => {
     const section = (/** @type {string[]} */ [kind, title, hint]) =>
       card(title, null, list(network.filter((item) => item.kind === kind)) || empty(withCode(hint)));
     return [
       unread.map((why) => banner("warn", why)),
       h("div.network", {}, servers.length > 0 && card("Servers", null, list(servers)), SECTIONS.map(section)),
+      publicPorts(offered),
     ];
   });
 }
