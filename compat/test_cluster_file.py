@@ -14,6 +14,7 @@ from pathlib import Path
 from cluster_file import bad_input, growth, upkeep
 from cluster_file.everyday import everyday
 from cluster_file.owner import Owner, Releases
+from cluster_file.upgrade_from_0_4 import new_defaults
 from harness.cluster import scratch_directory
 from harness.hosts import leave_network
 from harness.programs import prepare_process
@@ -23,6 +24,7 @@ LONG = [
     *(upkeep.upgrade, upkeep.failed_upgrade, upkeep.away_from_home, upkeep.lost_machines, upkeep.rebuild),
     *(bad_input.unreachable_hosts, bad_input.hosts_of_another_cluster, bad_input.values_stay_text),
     *(bad_input.sleeping_laptop, bad_input.two_runs_at_once),
+    new_defaults,
 ]
 SCENARIOS = {scenario.__name__: scenario for scenario in (everyday, *LONG)}
 

@@ -39,8 +39,9 @@ class Releases:
         self.version = cache(self._write)
 
     def _write(self, name: str) -> str:
-        """`dist` has the binary under test, and `newer` the same with the next version number."""
-        return write_release(self.binary, self.directory / name, as_next_patch=name == "newer")
+        """`dist` has the binary under test, `newer` the same with the next version, and `X.Y.Z` with that version."""
+        as_version = name if name[0].isdigit() else ""
+        return write_release(self.binary, self.directory / name, as_next_patch=name == "newer", as_version=as_version)
 
 
 class Run:

@@ -14,11 +14,12 @@ def version_of(binary: Path) -> str:
     return run(binary, "--version").split()[1]
 
 
-def write_release(binary: Path, directory: Path, as_next_patch: bool = False) -> str:
+def write_release(binary: Path, directory: Path, as_next_patch: bool = False, as_version: str = "") -> str:
     """Returns the release's version.
 
     With `as_next_patch`, the last digit of the version is raised wherever the binary contains it. That makes a newer
     release of the same program: it shows the steps of an upgrade, but nothing about the compatibility of two versions.
+    `as_version` does the same with any version of the same length.
     """
     directory.mkdir()
     program, version = directory / "litek8s", version_of(binary)
@@ -26,10 +27,12 @@ def write_release(binary: Path, directory: Path, as_next_patch: bool = False) ->
     if as_next_patch:
         release, dash, suffix = version.partition("-")
         expect(release[-1] != "9", f"the version after {version} is longer, and does not fit into the binary")
-        newer = f"{release[:-1]}{int(release[-1]) + 1}{dash}{suffix}"
-        program.write_bytes(program.read_bytes().replace(version.encode(), newer.encode()))
+        as_version = f"{release[:-1]}{int(release[-1]) + 1}{dash}{suffix}"
+    if as_version:
+        expect(len(as_version) == len(version), f"{as_version} does not fit into the binary in place of {version}")
+        program.write_bytes(program.read_bytes().replace(version.encode(), as_version.encode()))
         version = version_of(program)
-        expect(version == newer, f"the changed binary calls itself {version}, not {newer}")
+        expect(version == as_version, f"the changed binary calls itself {version}, not {as_version}")
     with tarfile.open(directory / f"litek8s-{version}-linux-{ARCHITECTURE}.tar.gz", "w:gz", compresslevel=1) as archive:
         archive.add(program, "litek8s")
     program.unlink()

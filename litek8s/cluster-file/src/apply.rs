@@ -13,7 +13,7 @@ use crate::release::Release;
 use crate::state;
 use crate::steps::Steps;
 use crate::survey::{Running, Survey};
-use crate::{Apply, checks, context};
+use crate::{Apply, checks, context, upgrade_from_0_4};
 
 struct Run<'a> {
     options: &'a Apply,
@@ -105,9 +105,7 @@ impl Run<'_> {
             plan.steps(&situation).iter().for_each(|step| outln!("  - {step}"));
         }
         plan.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
-        #[cfg(clippy)]
-        let changes = crate::upgrade_from_0_4::describe(&self.survey, &situation, &plan, api.as_ref()).await;
-        #[cfg(clippy)]
+        let changes = upgrade_from_0_4::describe(&self.survey, &situation, &plan, api.as_ref()).await;
         if !changes.is_empty() {
             outln!("{changes}");
         }

@@ -31,7 +31,6 @@ mod state;
 mod steps;
 mod sudo;
 mod survey;
-#[cfg(clippy)]
 mod upgrade_from_0_4;
 
 use std::path::PathBuf;
