@@ -36,7 +36,7 @@ test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet,
 # The latest release, 0.4.0.
 RELEASE := 476077c0
 # Each part has a rule long-PART below.
-LONG_PARTS := test variants faults load doc readme chart tutorial recipes argo-cd sim sim-mesh sim-vips nemesis upgrade soak vm install hosts windows macos
+LONG_PARTS := test variants faults load doc readme chart tutorial recipes ports argo-cd sim sim-mesh sim-vips nemesis upgrade soak vm install hosts windows macos
 LONG_PARTS += one-line publish
 LONG_PARTS += containers
 LONG_PARTS += dev-docker dev-podman dev-vm
@@ -86,6 +86,11 @@ long-recipes:
 	@scripts/tools.sh recipes
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
 	@python3 compat/test_recipes.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}"
+long-ports:
+	@scripts/tools.sh tutorial
+	@scripts/tools.sh recipes
+	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
+	@python3 compat/test_open_ports.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}"
 long-argo-cd:
 	@scripts/tools.sh tutorial
 	@scripts/tools.sh long

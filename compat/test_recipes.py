@@ -16,7 +16,7 @@ import wave
 from pathlib import Path
 
 from harness.client import Json
-from harness.cluster import DevCluster
+from harness.cluster import Cluster, DevCluster
 from harness.hosts import inside, leave_network
 from harness.image import image
 from harness.manual import code_blocks, expect_no_finding, remove_placeholder, run_readme, with_values
@@ -66,9 +66,9 @@ START_PROVIDER = f"""mount -t tmpfs tmpfs /run
 class Reader:
     """Types the pages' commands in a copy of docs/. The client programs run on a laptop in the home network."""
 
-    def __init__(self, cluster: DevCluster) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.directory = cluster, cluster.directory / "recipes"
-        self.laptop, self.outside = cluster.add_laptop(LAPTOP), cluster.network("outside")
+        self.laptop, self.outside = cluster.network("pod-laptop"), cluster.network("outside")
         nfs = "nfs: {server: 192.168.1.20, path: /volume1/media, readOnly: true}"
         self.values = {
             "9.9.9.9": INTERNET,
@@ -126,13 +126,13 @@ def media_server(reader: Reader) -> None:
     expect((reader.directory / "song.wav").read_bytes() == song.read_bytes(), "the download differs from the file")
 
 
-def start_provider(reader: Reader, cleanup: contextlib.ExitStack) -> None:
-    """Starts a VPN provider on the internet's router, and writes the customer's wg0.conf."""
+def start_provider(reader: Reader, cleanup: contextlib.ExitStack, address: str = "192.0.2.254") -> None:
+    """Starts a VPN provider on the internet's router, which has this address, and writes the customer's wg0.conf."""
     ours, theirs = (run("wg", "genkey").strip() for _ in range(2))
     our_public, their_public = (run("wg", "pubkey", stdin=key).strip() for key in (ours, theirs))
     (reader.directory / "wg0.conf").write_text(
         f"[Interface]\nPrivateKey = {ours}\nAddress = {TUNNEL_ADDRESS}/32\nDNS = {PROVIDER}\n"
-        f"[Peer]\nPublicKey = {their_public}\nEndpoint = 192.0.2.254:51999\nAllowedIPs = 0.0.0.0/0\n"
+        f"[Peer]\nPublicKey = {their_public}\nEndpoint = {address}:51999\nAllowedIPs = 0.0.0.0/0\n"
     )
     (reader.directory / "provider.conf").write_text(
         f"[Interface]\nPrivateKey = {theirs}\nListenPort = 51999\n"
@@ -221,10 +221,14 @@ def minimal_definition(kind: str, plural: str) -> Json:
     }
 
 
-def gateway_api(reader: Reader) -> None:
-    install, route, check = reader.blocks("gateway-api")
+def write_definitions(reader: Reader) -> None:
     definitions = [minimal_definition(kind, plural) for kind, plural in GATEWAY_KINDS.items()]
     (reader.directory / "crds.json").write_text("\n".join(map(json.dumps, definitions)))
+
+
+def gateway_api(reader: Reader) -> None:
+    install, route, check = reader.blocks("gateway-api")
+    write_definitions(reader)
     [loader] = re.findall(r"interpreter: /(.*)]", run("readelf", "--program-headers", TRAEFIK))
     archive = image("traefik:v3.7", ["/traefik"], {"traefik": TRAEFIK, loader: Path("/", loader)})
     for node in HOME_NODES:
@@ -287,7 +291,7 @@ def main() -> None:
         cluster = DevCluster(options.binary.resolve(), cleanup, "recipes")
         names = ",".join(f"{member}={name}" for name, member in MEMBERS.items())
         flags = ["--like-installer", f"--home-network={HOME_NETWORK}", f"--node-name={names}"]
-        cluster.up("{homes: [{nodes: 2}]}", *flags)
+        cluster.up("{homes: [{nodes: 2}]}", *flags).add_laptop(LAPTOP)
         for tag, name in IMAGES.items():
             cluster.dev("load", f"--tag={tag}", TOOLS / f"images/{name}.tar")
         reader = Reader(cluster)

@@ -43,9 +43,9 @@ class Cluster(ABC):
     def create(self, *objects: Json) -> None:
         self.kubectl("create", "--validate=false", "--filename=-", stdin="\n".join(map(json.dumps, objects)))
 
-    def find_pod(self, name: str) -> tuple[str, Path]:
+    def find_pod(self, name: str, namespace: str = "default") -> tuple[str, Path]:
         """The address and the network namespace of a running pod."""
-        pod = self.kubectl_get("pod", name)
+        pod = self.kubectl_get("pod", name, f"--namespace={namespace}")
         return pod["status"]["podIP"], pod_network(pod["metadata"]["uid"])
 
 

@@ -96,10 +96,10 @@ class Fleet(Cluster):
     def litek8s(self, *arguments: Word) -> str:
         return run(*self.on_laptop("litek8s", *arguments))
 
-    def import_image(self, name: str, archive: Path) -> None:
-        """On a machine that is installed already."""
+    def import_image(self, name: str, archive: Path, tag: str = "") -> None:
+        """On a machine that is installed already. `tag` replaces the image's own name."""
         shutil.copy(archive, self.machines[name].file("/root/image.tar"))
-        self.machines[name].run("litek8s image import image.tar; rm image.tar")
+        self.machines[name].run(f"litek8s image import image.tar {tag and f'--tag={tag}'}; rm image.tar")
 
     def journals(self, lines: int = 40) -> str:
         """The last lines that litek8s has logged on each running machine, for the report of a failure."""
