@@ -22,16 +22,22 @@ fn balancer_facts(present: &Present<'_>) -> Facts {
 
 pub(super) fn requested_addresses(present: &Present<'_>) -> Notice {
     let facts = balancer_facts(present);
-    let is_on_every_node = |service: &&Service| {
+    let is_on_every_node = |service: &Service| {
         let mut conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.any(|condition| condition.type_ == names::CONDITION_LOAD_BALANCER_PORTS)
     };
-    let asking = present.services.iter().filter(is_on_every_node).filter(|service| requests_address(service));
+    let asking = present.services.iter().filter(|service| requests_address(service));
     let subjects = asking.filter_map(|service| {
         let future = match Balancer::choose(service, &facts)? {
-            Balancer::Nodes(addresses) => format!("will answer only at {}", list(addresses)?),
-            Balancer::Vips => future_vip(present, service),
-            Balancer::Other | Balancer::Undecided => return None,
+            Balancer::Nodes(addresses) if is_on_every_node(service) => {
+                format!("will answer only at {}", list(addresses)?)
+            }
+            // The VIP controller of 0.4.0 has refused the address.
+            Balancer::Nodes(addresses) => {
+                format!("will begin to answer at {}, which is a node's", list(addresses)?)
+            }
+            Balancer::Vips if is_on_every_node(service) => future_vip(present, service),
+            Balancer::Vips | Balancer::Other | Balancer::Undecided => return None,
         };
         Some(format!(
             "{} ({}) {future}",

@@ -131,6 +131,12 @@ fn a_load_balancer_that_asks_for_an_address_is_named_with_where_it_will_answer()
     let mut pooled = on_nodes("pooled", json!({}));
     pooled["metadata"]["annotations"] = json!({"metallb.io/address-pool": "home"});
     world.add(pooled);
+    let mut refused = on_nodes(
+        "refused",
+        json!({"loadBalancerClass": "netwrangler.dev/vip", "loadBalancerIP": "192.0.2.250"}),
+    );
+    refused["status"] = json!({"conditions": [condition("netwrangler.dev/VipsReady", "False")]});
+    world.add(refused);
     world.vips = json!({"services": [
         {"namespace": "default", "name": "db", "message": "", "addresses": [{"address": "192.168.1.52", "node": "home"}]},
         {"namespace": "default", "name": "outside", "message": "it is outside the pool",
@@ -141,6 +147,7 @@ fn a_load_balancer_that_asks_for_an_address_is_named_with_where_it_will_answer()
         "Service default/outside (80/TCP) will not answer until it has a VIP: it is outside the pool",
         "Service default/pinned (80/TCP) will answer only at 192.0.2.250",
         "Service default/pooled (80/TCP) will not answer until a VipConfig and a VipNetwork give it a VIP",
+        "Service default/refused (80/TCP) will begin to answer at 192.0.2.250, which is a node's",
     ];
     let notices = world.notices();
     assert_eq!(notices[0].subjects, expected);
