@@ -159,8 +159,7 @@ impl Eviction {
         }
         for &(signal, _) in &first.1 {
             if DISK_SIGNALS.contains(&signal) {
-                let (host, thresholds) = (self.host.clone(), self.thresholds.clone());
-                Disk { host, thresholds, folder: None, signal }.reclaim().await;
+                Disk::new(&self.host, &self.thresholds, None, signal).reclaim().await;
             }
         }
         self.sample(Sampler::sample).await

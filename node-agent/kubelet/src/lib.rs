@@ -43,6 +43,7 @@ mod root;
 pub mod volumes;
 
 mod backup;
+mod btrfs;
 mod disk_health;
 mod eviction;
 mod exposition;

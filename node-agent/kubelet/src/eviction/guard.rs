@@ -34,8 +34,7 @@ pub(super) async fn run(host: &Arc<Host>, thresholds: &Thresholds, reports: &Rep
     let mut guards = JoinSet::new();
     let mut start = |folder: Option<PathBuf>| {
         for signal in DISK_SIGNALS {
-            let disk =
-                Disk { host: host.clone(), thresholds: thresholds.clone(), folder: folder.clone(), signal };
+            let disk = Disk::new(host, thresholds, folder.clone(), signal);
             guards.spawn(Guard::new(disk, reports.clone()).run());
         }
     };
