@@ -110,7 +110,7 @@ async fn starts_without_a_free_block(cluster: &Cluster, server: &Member) -> Resu
         })?;
         cluster.lab.kill(Role::Apiserver, server)?;
         for certificate in ["server.crt", "peer.crt", "admin.crt"] {
-            std::fs::remove_file(directory.join("pki").join(certificate))?;
+            std::fs::write(directory.join("pki").join(certificate), "")?;
         }
         for entry in std::fs::read_dir(directory.join("raft"))?.flatten() {
             if !has_reserve && entry.file_name().to_string_lossy().starts_with("reserve-") {
@@ -121,7 +121,8 @@ async fn starts_without_a_free_block(cluster: &Cluster, server: &Member) -> Resu
         cluster.lab.revive().await?;
         eventually("a read", || cluster.kubectl.ok(&["-n", "much", "get", "configmap", &name]))?;
         cluster.kubectl.ok(&["-n", "much", "delete", "configmap", &name])?;
-        ensure!(!has_reserve || directory.join("pki/server.crt").exists(), "the certificate was not saved");
+        let is_saved = directory.join("pki/server.crt").metadata()?.len() > 0;
+        ensure!(is_saved || !has_reserve, "the certificate was not saved");
         disk.free()?;
     }
     Ok(())
