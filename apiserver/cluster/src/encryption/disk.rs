@@ -1,5 +1,5 @@
 //! The replica's directory behind this member's keys. Snapshots are encrypted as a whole. In the log, only the entries
-//! that write a Secret are, with all their metadata. What is not encrypted is read as it is.
+//! that can have a Secret's values are, with all their metadata. What is not encrypted is read as it is.
 
 use std::io;
 use std::path::Path;
@@ -62,20 +62,30 @@ fn is_snapshot(name: &str) -> bool {
     name.starts_with("snapshot") || name.starts_with("arriving-")
 }
 
-fn writes_secret(command: &Command) -> bool {
+/// Beside Secrets, the resources that quote what a container has printed: the output of a hook or a probe in an Event, the
+/// termination message in a pod's status, and both in the Notification's.
+const CONFIDENTIAL: [(&str, &str); 5] = [
+    ("", "secrets"),
+    ("", "events"),
+    ("events.k8s.io", "events"),
+    ("", "pods"),
+    ("litek8s.dev", "notifications"),
+];
+
+fn is_confidential(command: &Command) -> bool {
     match command {
         Command::Create { key, .. } | Command::Update { key, .. } => {
-            key.resource.group.is_empty() && &*key.resource.resource == "secrets"
+            CONFIDENTIAL.contains(&(&*key.resource.group, &*key.resource.resource))
         }
         Command::Delete { .. } => false,
-        Command::Batch(commands) => commands.iter().any(writes_secret),
+        Command::Batch(commands) => commands.iter().any(is_confidential),
     }
 }
 
 impl Disk for EncryptedDisk {
     fn seal(&self, entry: Bytes) -> io::Result<Bytes> {
         let keyring = self.keyring();
-        let is_harmless = || Entry::decode(entry.clone()).is_ok_and(|entry| !writes_secret(&entry.command));
+        let is_harmless = || Entry::decode(entry.clone()).is_ok_and(|entry| !is_confidential(&entry.command));
         let Some(key) = keyring.newest().filter(|_| !is_harmless()) else { return Ok(entry) };
         let (header, key) = key.begin()?;
         let mut sealed = Vec::with_capacity(HEADER + entry.len() + TAG);

@@ -61,6 +61,9 @@ fn an_existing_directory_is_encrypted_on_request_and_a_rotation_survives_restart
     let sealed = disk.seal(secret.clone()).unwrap();
     assert_eq!(memchr::memmem::find(&sealed, b"marker"), None);
     assert_eq!(disk.seal(entry("configmaps")).unwrap(), entry("configmaps"));
+    for quoting in ["events", "pods"] {
+        assert_ne!(disk.seal(entry(quoting)).unwrap(), entry(quoting));
+    }
     assert!(!disk.keyring().is_complete());
     disk.retire_keys().unwrap();
     disk.replace(SNAPSHOT, b"state").unwrap();
