@@ -178,6 +178,15 @@ fn without_nodes_the_network_waits_until_its_owner_moves_it(cluster: &Cluster) -
         "False NoNodeAttached: waiting for a node",
     )?;
     cluster.api().await_condition(&["service/web"], "netwrangler.dev/VipsReady", "False NotPlaced")?;
+    // A node that still reported the old router would be attached again, and take the new one for its replacement.
+    for (node, ..) in NODES {
+        let lease = format!("lease/netwrangler-agent.{node}");
+        cluster.api().await_that(&[&lease, "-n", "kube-system"], "no report on the network", |lease| {
+            let reports = lease["metadata"]["annotations"]["netwrangler.dev/attachments"].as_str();
+            ensure!(!reports.unwrap_or_default().contains(r#""lan":"#), "{reports:?}");
+            Ok(())
+        })?;
+    }
     cluster.run(&Member::Outside, &["ip", "link", "set", "eth1", "address", MAC])?;
     select(serde_json::Value::Null)?;
     let ready = r#"{.status.conditions[?(@.type=="Ready")].message}"#;
