@@ -20,7 +20,7 @@ const PROGRAM: &str = "systemd-creds";
 const SEAL: [&str; 3] = ["encrypt", "--with-key=tpm2", "--tpm2-pcrs=16"];
 /// A slow TPM takes seconds to derive its primary key.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Only the explanation of a failure depends on it.
+/// Tells a TPM that fails from a machine without one.
 const DEVICE: &str = "/dev/tpmrm0";
 
 #[derive(Serialize, Deserialize)]
@@ -44,11 +44,12 @@ pub(super) enum Place {
 pub(super) struct KeyFile {
     file: Checkpoint,
     pub(super) program: PathBuf,
+    pub(super) device: PathBuf,
 }
 
 impl KeyFile {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Self { file: Checkpoint::new(state_dir, FILE), program: PROGRAM.into() }
+        Self { file: Checkpoint::new(state_dir, FILE), program: PROGRAM.into(), device: DEVICE.into() }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -80,11 +81,14 @@ impl KeyFile {
         Ok(Some((Key(key.ok_or_else(damaged)?), is_sealed)))
     }
 
-    /// Replaces the file with a new key.
+    /// Replaces the file with a new key. While the machine has a TPM, only a sealed key replaces a sealed one.
     pub(super) async fn create(&self) -> io::Result<(Key, Place)> {
         let key = Key::generate()?;
         let place = self.seal(key).await;
-        if place != Place::Tpm {
+        if let Place::Disk(why) = &place {
+            if self.device.exists() && matches!(self.file.load(), Ok(Some(Content::Sealed(_)))) {
+                return Err(io::Error::other(format!("{why}; delete the file to go on without the TPM")));
+            }
             self.file.save(&Content::Plain(BASE64_STANDARD.encode(key.0)))?;
         }
         Ok((key, place))
@@ -100,7 +104,7 @@ impl KeyFile {
         };
         let saved = match sealed.await {
             Ok(credential) => self.file.save(&Content::Sealed(credential)).map_err(|error| error.to_string()),
-            Err(_) if !Path::new(DEVICE).exists() => return Place::Disk("the machine has no TPM".to_owned()),
+            Err(_) if !self.device.exists() => return Place::Disk("the machine has no TPM".to_owned()),
             Err(said) => Err(said),
         };
         saved.map_or_else(

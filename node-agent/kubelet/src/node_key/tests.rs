@@ -56,6 +56,20 @@ async fn a_key_is_sealed_once_there_is_a_tpm_and_outlasts_its_failure() {
 }
 
 #[tokio::test]
+async fn a_tpm_that_fails_does_not_leave_a_new_key_unsealed() {
+    let directory = machine();
+    let (directory, mut file) = (directory.path(), KeyFile::new(directory.path()));
+    (file.program, file.device) = (directory.join("creds"), directory.to_owned());
+    fs::write(directory.join("tpm"), "").unwrap();
+    assert_eq!(file.create().await.unwrap().1, Place::Tpm);
+    fs::remove_file(directory.join("tpm")).unwrap();
+    let error = file.create().await.err().unwrap().to_string();
+    assert!(error.contains("Failed to load key") && error.contains("delete the file"), "{error}");
+    file.device = directory.join("absent");
+    assert_eq!(file.create().await.unwrap().1, Place::Disk("the machine has no TPM".to_owned()));
+}
+
+#[tokio::test]
 async fn a_servers_node_follows_the_key_of_the_store_and_keeps_no_file() {
     let (directory, (client, _driver)) = (machine(), Client::new("a"));
     let (server, server_key) = watch::channel(None);
