@@ -20,6 +20,8 @@ def new_defaults(owner: Owner) -> None:
     owner.add("a", "192.0.2.10", "server")
     owner.add("home-a", "192.168.1.11", "agent")
     owner.apply()
+    # Every owner begins with this release.
+    (fleet.directory / "dist").unlink()
     owner.use_release("dist")
     expect(HEADING not in owner.succeeds("apply", "--dry-run"), "nothing of a new cluster is concerned")
 

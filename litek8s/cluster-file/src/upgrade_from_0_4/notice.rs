@@ -41,5 +41,5 @@ pub(super) fn text(notices: &[Notice]) -> String {
         text.extend(subjects.iter().map(|subject| format!("  - {}\n", printable(subject))));
         text += &format!("  {advice}\n");
     }
-    text
+    text + "\n"
 }

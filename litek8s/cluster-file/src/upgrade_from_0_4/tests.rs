@@ -175,6 +175,7 @@ A node port that Kubernetes has allocated for a LoadBalancer answers only client
   - Service default/home (30080/TCP) will admit only pods, mesh peers and the LAN of its VIP
   - Service default/office (30080/TCP) will admit only clients in 198.51.100.0/24
   To keep it open to everybody, run `kubectl -n NAMESPACE annotate service NAME --overwrite litek8s.dev/allocated-node-ports=`.
+
 ";
     assert_eq!(notice::text(&world.notices()), expected);
 }
