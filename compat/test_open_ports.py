@@ -16,7 +16,7 @@ import test_recipes
 import test_tutorial
 from harness.fleet import HOME_ROUTER, INTERNET
 from harness.hosts import leave_network
-from harness.manual import remove_placeholder, run_readme
+from harness.manual import run_readme
 from harness.objects import busybox, manifest
 from harness.port_scan import open_ports
 from harness.programs import ROOT, TOOLS, prepare_process
@@ -62,7 +62,6 @@ def install_recipes(fleet, cleanup):
     test_recipes.start_provider(reader, cleanup, f"{INTERNET}.1")
     test_recipes.write_definitions(reader)
     run_readme(fleet, {})
-    remove_placeholder(fleet)
     for page, count in RECIPES.items():
         for block in reader.blocks(page)[:count]:
             reader.type(block)
