@@ -3,8 +3,8 @@
 //!
 //! Deleting objects frees space only through a new snapshot, which is written beside the old one. So growth ends while
 //! that snapshot still fits, with a margin for the log of the deletions. Small updates go on, until together they have
-//! used an allowance that is a small part of the margin. Near that limit, snapshots leave out the history, which still has
-//! the deleted objects.
+//! used an allowance that is a small part of the margin. After deletions near that limit, snapshots leave out the
+//! history, which still has the deleted objects.
 
 use litek8s_store::{Command, Meta, ObjectKey, View};
 
@@ -71,6 +71,8 @@ pub(crate) struct Usage {
     pub(crate) reserve: (usize, u64),
     /// The objects, and so the least size of a new snapshot.
     pub(crate) live: u64,
+    /// How far the objects are below their largest size since the start.
+    pub(crate) deleted: u64,
     /// What the history would add to a snapshot.
     pub(crate) history: u64,
     /// What a compaction would free.
@@ -105,25 +107,35 @@ fn margin(segment: u64, total: u64) -> u64 {
 /// Plans for a log with segments of up to `segment` bytes. With the default of 16 MiB the reserve is 16 MiB and the
 /// margin 32 MiB, but neither is more than an eighth of the disk.
 pub(crate) fn plan(usage: Usage, segment: u64) -> Plan {
-    let Usage { space: Space { available, total }, reserve: (pieces, reserved), live, history, garbage } =
-        usage;
+    let Usage {
+        space: Space { available, total },
+        reserve: (pieces, reserved),
+        live,
+        deleted,
+        history,
+        garbage,
+    } = usage;
     let piece = (segment.min(total / 8) / PIECES as u64).max(1);
     let (margin, smallest) = (margin(segment, total), segment / 16);
     let missing = PIECES.saturating_sub(pieces) as u64 * piece;
-    let headroom = available.checked_signed_diff(missing + live + margin).unwrap_or(i64::MAX);
+    let has_shrunk = deleted >= margin / 8;
+    // Watches resume from the history, so it is given up only for the room of deleted objects.
+    let keep_history = !has_shrunk || available.saturating_sub(missing + live + margin) / 16 >= history;
+    let snapshot = if keep_history { live + history } else { live };
+    let headroom = available.checked_signed_diff(missing + snapshot + margin).unwrap_or(i64::MAX);
     let spare = u64::try_from(headroom).unwrap_or(0);
     // A compaction rewrites all objects, so it has to free a good part of that, but it must come within the margin.
     let worthwhile = garbage >= (live / 8).min(margin / 2).max(smallest);
     // After deletions it is cheap, and does not wait until a burst of new objects is refused.
-    let is_due = spare < margin || (garbage >= live / 2 && garbage > spare / 16);
-    let lacking = (live + smallest).saturating_sub(available);
+    let is_due = spare < margin || (has_shrunk && garbage >= live / 2 && garbage > spare / 16);
+    let lacking = (snapshot + smallest).saturating_sub(available);
     let release = usize::try_from(lacking.div_ceil((reserved / pieces.max(1) as u64).max(1))).ok();
     Plan {
         headroom,
         segment_size: (spare / 4).clamp(smallest, segment),
-        reserve: (missing > 0 && available >= piece + live + smallest).then_some(piece),
+        reserve: (missing > 0 && available >= piece + snapshot + smallest).then_some(piece),
         compact: release.filter(|release| is_due && worthwhile && *release <= pieces),
-        keep_history: spare / 16 >= history,
+        keep_history,
     }
 }
 
@@ -137,17 +149,18 @@ mod tests {
 
     /// The plan for a disk of 1 GiB with a complete reserve. All sizes are in MiB.
     fn planned(available: u64, live: u64, garbage: u64) -> Plan {
+        plan(usage(available, live, garbage), 16 * MIB)
+    }
+
+    fn usage(available: u64, live: u64, garbage: u64) -> Usage {
         let (space, live) = (Space { available: available * MIB, total: 1024 * MIB }, live * MIB);
-        plan(
-            Usage { space, reserve: (PIECES, 16 * MIB), live, history: 4 * MIB, garbage: garbage * MIB },
-            16 * MIB,
-        )
+        Usage { space, reserve: (PIECES, 16 * MIB), live, deleted: 0, history: 0, garbage: garbage * MIB }
     }
 
     #[test]
     fn growth_ends_while_a_snapshot_still_fits() {
         assert_eq!(
-            planned(500, 100, 40),
+            planned(500, 100, 60),
             Plan {
                 headroom: 368 << 20,
                 segment_size: 16 * MIB,
@@ -158,7 +171,7 @@ mod tests {
         );
         assert_eq!(
             planned(131, 100, 0),
-            Plan { headroom: -1 << 20, segment_size: MIB, reserve: None, compact: None, keep_history: false }
+            Plan { headroom: -1 << 20, segment_size: MIB, reserve: None, compact: None, keep_history: true }
         );
     }
 
@@ -169,7 +182,16 @@ mod tests {
 
     #[test]
     fn deleted_objects_are_compacted_away_if_their_room_matters() {
-        assert_eq!([300, 1000].map(|available| planned(available, 10, 40).compact), [Some(0), None]);
+        let planned = |available, deleted: u64| {
+            let usage = Usage { deleted: deleted * MIB, history: 4 * MIB, ..usage(available, 10, 40) };
+            let Plan { compact, keep_history, .. } = plan(usage, 16 * MIB);
+            (compact, keep_history)
+        };
+        assert_eq!(
+            [100, 300, 1000].map(|it| planned(it, 40)),
+            [(Some(0), false), (Some(0), true), (None, true)]
+        );
+        assert_eq!(planned(100, 0), (None, true));
     }
 
     #[test]

@@ -154,8 +154,13 @@ pub(super) async fn keep_space(
     segment_size: usize,
 ) {
     let Some(log) = replica.upgrade().map(|inner| inner.log.shared().clone()) else { return };
-    let mut keeper =
-        Keeper { segment_size: segment_size as u64, overhead: 0, compaction: None, warned: false };
+    let mut keeper = Keeper {
+        segment_size: segment_size as u64,
+        overhead: 0,
+        largest: 0,
+        compaction: None,
+        warned: false,
+    };
     while let Some(inner) = replica.upgrade() {
         let headroom = keeper.step(Replica { inner }).await;
         tokio::select! {
@@ -172,6 +177,8 @@ struct Keeper {
     segment_size: u64,
     /// What log and snapshot took beyond the objects after the last compaction. Another one would not free that.
     overhead: u64,
+    /// The largest size that the objects have had.
+    largest: u64,
     /// Its result is the size of the objects at its start, if it succeeds.
     compaction: Option<JoinHandle<Option<u64>>>,
     /// Whether it was logged that the disk is nearly full.
@@ -239,9 +246,11 @@ impl Keeper {
             Some(before) => beyond.saturating_sub(before.saturating_sub(live)),
             None => self.overhead.min(beyond),
         };
+        self.largest = self.largest.max(live);
+        let deleted = self.largest - live;
         let (reserve, history) = (inner.log.shared().reserve.held(), view.encoded_history_size() as u64);
         Some(plan(
-            Usage { space, reserve, live, history, garbage: beyond - self.overhead },
+            Usage { space, reserve, live, deleted, history, garbage: beyond - self.overhead },
             self.segment_size,
         ))
     }

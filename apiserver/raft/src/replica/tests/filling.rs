@@ -163,8 +163,7 @@ async fn deleting_objects_gives_their_room_back() {
         tokio::time::sleep(Duration::from_secs(5)).await;
         counts.push(names.len());
     }
-    // The objects take up to half of the disk, beside the reserve and the margin.
-    assert!(counts.iter().all(|count| (24..40).contains(count)), "{counts:?}");
+    assert!((8..40).contains(&counts[0]) && counts.iter().all(|it| it * 4 >= counts[0] * 3), "{counts:?}");
     replica.stop().await;
 }
 
