@@ -30,7 +30,7 @@ Node Normal Pod PodInitializing ReplicaSet Service Services Suspended VipAddress
 ClusterFirstWithHostNet ContainersReady FailedToRetrieveImagePullSecret No OutOf ReadWriteOncePod
 Upgrade
 ClusterRoleBinding ConfigMap Forbid Liveness Port Readiness RoleBinding RollingUpdate RunContainerError Secret
-ServiceAccount Startup Vip
+FailedPreStopHook ServiceAccount Startup Unhealthy Vip
 """.split()
 
 

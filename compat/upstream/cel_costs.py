@@ -132,7 +132,8 @@ def verdicts(client: Client, texts: list[str], length: int) -> dict[str, str]:
 
 
 def main() -> None:
-    texts, found = list(rules()), {}
+    texts = list(rules())
+    found: dict[str, str] = {}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as cleanup:
         servers = Servers(Path(directory), cleanup)
         upstream, litek8s = map(Client, servers.both(Path(sys.argv[1]), Path(sys.argv[2])))
