@@ -286,10 +286,10 @@ spec:
                 type: object
               pool:
                 description: |-
-                  The addresses to allocate to Services of type LoadBalancer that request none: networks (`203.0.113.64/26`),
+                  The addresses that Services can request, or get if they request none: networks (`203.0.113.64/26`),
                   ranges (`203.0.113.100-203.0.113.149`) and single addresses within `networkCIDR`, up to 64. An IPv6 pool can
-                  list only host parts (`::50-::59`), which follow the prefix that the router advertises. If unset, no addresses are
-                  allocated from this network.
+                  list only host parts (`::50-::59`), which follow the prefix that the router advertises. If unset, Services can
+                  request any address of the network, and none is allocated.
                 items:
                   maxLength: 91
                   minLength: 1
@@ -314,8 +314,9 @@ spec:
                 type: string
               poolOnly:
                 description: |-
-                  If true, Services can request only addresses from `pool`. A Service that has an address outside the pool loses
-                  that address.
+                  Rarely needed. If unset, Services can request only addresses from `pool`, but keep those that they have. If
+                  false, they can request any address of the network. If true, they also lose their addresses outside the pool.
+                nullable: true
                 type: boolean
               shareAcrossNamespaces:
                 description: Whether Services of different namespaces may share an address of this network.
@@ -363,6 +364,29 @@ spec:
             description: The observed state of a VipNetwork.
             nullable: true
             properties:
+              allocations:
+                description: |-
+                  Which Service has or last had each address: first those in use, then the freed ones, the most recent first. Unset
+                  without a pool.
+                items:
+                  description: An address that a Service has, or gets back when it is created again.
+                  properties:
+                    address:
+                      description: The address.
+                      type: string
+                    freedAt:
+                      description: When the Service was deleted or gave the address up.
+                      format: date-time
+                      type: string
+                    service:
+                      description: The Service, as `NAMESPACE/NAME`.
+                      type: string
+                  required:
+                  - address
+                  - service
+                  type: object
+                nullable: true
+                type: array
               conditions:
                 description: |-
                   `Accepted` (the specification can be used), `Ready` (VIPs are placed on it) and `Degraded` (some selected nodes
@@ -420,8 +444,16 @@ spec:
                     description: The router in use.
                     nullable: true
                     type: string
+                  lastNode:
+                    description: The node that was attached last. Set only while no node is attached.
+                    nullable: true
+                    type: string
                   networkCIDR:
                     description: The network in use. Unset until the nodes have found exactly one.
+                    nullable: true
+                    type: string
+                  nodeSelector:
+                    description: "`spec.nodeSelector` when a node was last attached, as JSON. Only a different selector moves the network."
                     nullable: true
                     type: string
                   nodes:
@@ -465,6 +497,13 @@ spec:
                       - attached
                       - nodeName
                       type: object
+                    type: array
+                  otherRouters:
+                    description: |-
+                      The MAC addresses of routers that have answered other nodes while that router answered too. They belong to other
+                      links, and so are never taken for its replacement.
+                    items:
+                      type: string
                     type: array
                   routerMAC:
                     description: >-
