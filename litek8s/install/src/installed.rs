@@ -136,3 +136,27 @@ pub(crate) fn own_settings(theirs: &str, ours: &str) -> Option<String> {
     }
     (!text.is_empty()).then(|| format!("# From the unit that `litek8s install` replaced.\n{text}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Fixture, program};
+
+    #[test]
+    fn the_units_of_a_release_are_read_with_all_their_flags() {
+        let units = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/476077c/units");
+        for role in [Role::Server, Role::Agent, Role::Witness] {
+            let (fixture, text) =
+                (Fixture::new(), std::fs::read_to_string(format!("{units}/{}", role.unit())).unwrap());
+            fixture.write(&unit::path(&role.unit()), &text);
+            assert!(unit::is_managed(&fixture.machine, role));
+            let installed = Installed::find(&fixture.machine, &program(), role).unwrap().unwrap();
+            let value = |flag: &str| flag.split_once('=').map(|(_, value)| value.to_owned());
+            let written = text.split_whitespace().filter(|word| word.starts_with("--")).map(value);
+            let read: Vec<_> = installed.flags.words().iter().map(|word| value(word)).collect();
+            assert_eq!(read, written.collect::<Vec<_>>());
+            assert_eq!(installed.binary, "/usr/local/bin/litek8s");
+            assert_eq!(installed.skipped_checks, ["server"]);
+        }
+    }
+}

@@ -46,7 +46,7 @@ pub(crate) fn command() -> Command {
     ]);
     let agent = daemon("agent").args([
         arg!(--"state-dir" <DIR>).alias("node-dir").default_value(STATE_DIR),
-        arg!(--join <URL>).required(true),
+        arg!(--join <URL>).alias("server").required(true),
     ]);
     let witness = TokenSource::augment_args(Command::new("witness")).args([
         arg!(--config <FILE>),

@@ -31,6 +31,21 @@ fn error(from: &str, to: &str) -> String {
 }
 
 #[test]
+fn the_file_of_a_release_opens_whole() {
+    let text = include_str!("../../../../compat/releases/476077c/litek8s-cluster.yaml");
+    let file = ClusterFile::parse(text, Path::new("")).unwrap();
+    assert_eq!((file.name.as_str(), file.ssh_config.as_deref()), ("home", Some(Path::new("ssh/config"))));
+    let [vm, second, nas, pi] = &file.machines[..] else { panic!("{:?}", file.machines) };
+    assert_eq!(vm.address.as_deref(), Some("k8s.example.org"));
+    assert_eq!(vm.labels["topology.kubernetes.io/zone"], "cloud");
+    assert_eq!(vm.settings["tls-san"], ["a.example.org", "b.example.org"]);
+    assert_eq!(second.settings["open-port"], ["6443/tcp,51820/udp"]);
+    assert_eq!((nas.role, nas.settings["log"][0].as_str()), (Role::Witness, "debug"));
+    assert_eq!((pi.jump.as_deref(), pi.skip_checks[0].as_str()), (Some("me@bastion"), "clock"));
+    assert_eq!(pi.settings["max-pods"], ["50"]);
+}
+
+#[test]
 fn a_machine_has_the_settings_of_its_role_unless_it_overrides_them() {
     let file = ClusterFile::parse(FILE, Path::new("clusters")).unwrap();
     let settings = |index: usize| serde_json::json!(file.machines[index].settings);
