@@ -45,7 +45,7 @@ struct PublicAddress {
 enum Holder {
     /// A node, or the NAT that passes connections on to it.
     Node,
-    /// A server or witness that is no node.
+    /// A server or witness that is not also a node.
     Server,
     #[serde(rename = "VIP")]
     Vip,

@@ -35,7 +35,7 @@ struct Present<'a> {
     findings: &'a [Finding],
     /// What this release's VIP controller would decide, as in `litek8s vip explain -o json`.
     vips: &'a Value,
-    /// Those that are upgraded.
+    /// The machines that this run upgrades.
     machines: &'a [Machine],
     /// Why something could not be read.
     unread: Vec<String>,
@@ -47,7 +47,7 @@ fn brings_new_defaults(from: &str, to: &str) -> bool {
 }
 
 /// The text for the owner. It is empty if the plan has no such upgrade, or if nothing of this cluster is concerned.
-/// What cannot be read is named too, and is no error, because it must not keep a damaged cluster from being upgraded.
+/// The text also names what could not be read. That is not an error, so that a damaged cluster can still be upgraded.
 pub(crate) async fn describe(
     survey: &Survey<'_>,
     situation: &Situation<'_>,

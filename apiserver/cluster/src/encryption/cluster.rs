@@ -47,7 +47,7 @@ pub(super) struct Survey {
     /// The generation that all members should have at least.
     pub(super) generation: u64,
     pub(super) members: Vec<Member>,
-    /// Those that run pods. A server of 0.4.0 lists none.
+    /// The nodes that run pods. A server of 0.4.0 does not send this list.
     #[serde(default)]
     pub(super) nodes: Vec<NodeReport>,
 }
