@@ -17,7 +17,7 @@ RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module ${coverage[*]}" cargo build --qu
 seed() { # TARGET DIRECTORY
     case $1 in
     objects)
-        cp ../apiserver/machinery/src/protobuf/bodies/* "$2"
+        cp ../libs/machinery/src/protobuf/bodies/* "$2"
         awk -v into="$2" 'FNR == 1 || /^---/ { close(file); file = into "/sample-" ++n } !/^ *#/ { print >file }' ../docs/samples/*.yaml
         ;;
     images)

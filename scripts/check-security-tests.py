@@ -54,8 +54,8 @@ TESTS = {
     ],
     "UDP 51820": [IDENTITY, PEERS],
     "the metrics port of an agent, witness or load balancer": [
-        "daemon/src/serve::readiness_says_why_and_health_is_another_matter",
-        "daemon/src/serve::it_answers_over_the_wire_until_it_is_told_to_end",
+        "libs/daemon/src/serve::readiness_says_why_and_health_is_another_matter",
+        "libs/daemon/src/serve::it_answers_over_the_wire_until_it_is_told_to_end",
     ],
 }
 

@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 export PATH="$PWD/.tools/bin:$PATH"
 
 # Written before these checks. The list only shrinks.
-exempt='apiserver/machinery/generate/types.py
+exempt='libs/machinery/generate/types.py
 compat/clients/python_client.py
 compat/tests/e2e/pod_backends.py
 scripts/chart_values.py

@@ -42,7 +42,7 @@ check "the one-line install" python3 scripts/test_install_script.py
 check "the records of make test-long" python3 scripts/test_long_run.py
 check "the progress of make test" python3 scripts/test_show_progress.py
 check "Python: ruff and mypy" scripts/lint-python.sh
-check "types of the page" node .tools/web/node_modules/typescript/bin/tsc -p litek8s/web
+check "types of the page" node .tools/web/node_modules/typescript/bin/tsc -p cli/web
 check "a fixture for every format version" env PYTHONPATH=compat python3 -B scripts/release_fixture.py check
 if [ "${1:-}" != --no-compile ]; then
     check "generated manifests" cargo test --quiet --locked --workspace --test manifests

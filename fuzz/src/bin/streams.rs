@@ -1,7 +1,7 @@
 //! What servers and agents read from kubectl and from each other. The first byte chooses the protocol.
 #![no_main]
 
-#[path = "../../../daemon/src/streams/frame.rs"]
+#[path = "../../../libs/daemon/src/streams/frame.rs"]
 mod channels;
 #[path = "../../../node-agent/kubelet/volume/src/archive/format.rs"]
 mod format;

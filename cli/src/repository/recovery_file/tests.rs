@@ -2,7 +2,7 @@
 
 use super::*;
 
-const RELEASED: &str = include_str!("../../../../../compat/releases/recovery-file.yaml");
+const RELEASED: &str = include_str!("../../../../compat/releases/recovery-file.yaml");
 
 fn read(bytes: &[u8]) -> Result<RecoveryFile> {
     let directory = tempfile::tempdir().unwrap();
