@@ -6,134 +6,74 @@ import sys
 
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
-    "litek8s": {"apiserver", "api-vip", "runtime", "controllers", "node-agent", "dev", "lab", "lb", "daemon"}
-    | {"doctor", "install", "kubeconfig", "machinery", "manifests", "migrate", "monitoring", "peer", "storage", "web"},
-    "migrate": {"apiserver", "manifests", "kubelet", "runtime", "dns", "install", "podspec", "client", "crds", "daemon"}
-    | {"attachments", "doctor"},
-    "cli": {"client", "daemon"},
-    "kubeconfig": {"daemon"},
-    "manifests": {"client", "machinery", "daemon"},
-    "doctor": {"machinery", "podspec", "client", "inspect", "policy-compiler", "crds", "daemon"},
-    "notify": {"cli", "client", "crds", "doctor", "daemon", "reconcile"},
-    "peer": {"crds", "client", "daemon", "plan"},
-    "storage": {"cluster", "crds", "podspec", "client", "daemon"},
-    "install": {"client", "firewall", "kernel", "daemon"},
-    "firewall": {"daemon"},
-    "users": {"cli", "client", "cluster", "daemon"},
-    "monitoring": {"promql", "client", "daemon"},
-    "promql": set(),
-    "web": {"podspec", "doctor", "inspect", "client", "policy-compiler", "crds", "daemon"},
-    "apiserver": {"workloads", "cel", "cluster", "raft", "store", "machinery", "scheduler", "podspec", "daemon", "crds"}
-    | {"attach", "backup-controller", "liveness", "oidc", "reconcile"},
-    "api-vip": {"cluster", "kernel", "daemon"},
-    "oidc": {"cel", "machinery", "daemon"},
-    "attach": {"store", "podspec"},
-    "backup-controller": {"backup", "store", "machinery", "podspec", "crds", "reconcile"},
-    "cel": {"machinery", "quantity"},
-    "cluster": {"backup", "client", "raft", "store", "machinery", "daemon"},
-    "workloads": {"store", "machinery", "liveness", "podspec", "reconcile"},
-    "scheduler": {"podspec", "reconcile"},
-    "liveness": {"crds", "podspec", "reconcile"},
-    "podspec": {"quantity", "reconcile"},
-    "quantity": set(),
-    "codec": set(),
-    "watch-protocol": set(),
-    "reconcile": set(),
-    "raft": {"store", "reconcile"},
-    "base2histogram": set(),
-    "store": set(),
-    "machinery": {"quantity", "reconcile"},
-    "controllers": {"controllers-core", "inspect"},
-    "inspect": {"controllers-core", "liveness", "podspec", "policy-compiler", "client", "crds", "daemon"},
-    "controllers-core": {"liveness", "podspec", "policy-compiler", "client", "crds", "daemon", "reconcile"},
-    "policy-compiler": {"crds"},
-    "node-agent": {
-        "client",
-        "kubelet",
-        "proxy",
-        "policy",
-        "dns",
-        "nft",
-        "podspec",
-        "plan",
-        "kernel",
-        "tunnel",
-        "crds",
-        "daemon",
-    }
-    | {"attachments", "bgp", "firewall", "liveness", "reachability", "reconcile"},
-    "attachments": {"client", "kernel", "nft", "plan", "daemon"},
-    "bgp": set(),
-    "reachability": set(),
-    "client": {"daemon", "reconcile"},
-    "kubelet": {"client", "csi", "image", "runtime", "volume", "pod-worker", "podspec", "kernel", "crds", "daemon"}
-    | {"backup", "devices", "plugins", "restic"},
-    "backup": {"podspec"},
-    "restic": {"backup", "volume"},
-    "image": {"daemon"},
-    "runtime": {"volume", "daemon"},
-    "volume": {"podspec"},
-    "pod-worker": {"podspec", "reconcile"},
-    "csi": {"plugins", "client", "volume", "podspec", "daemon"},
-    "devices": {"plugins", "podspec", "daemon"},
-    "plugins": {"daemon"},
-    "tunnel": {"plan", "kernel", "daemon"},
-    "proxy": {"reachability", "podspec", "client", "kernel", "nft", "plan", "crds", "daemon"},
-    "policy": {"client", "kernel", "nft", "crds", "daemon"},
-    "dns": {"reachability", "podspec", "client", "kernel", "nft", "daemon"},
-    "nft": set(),
-    "plan": {"nft", "crds", "reconcile"},
-    "kernel": {"plan", "nft"},
-    "crds": {"reconcile"},
-    "lb": {"daemon", "reconcile"},
-    "daemon": {"reconcile"},
-    "dev": {"kubeconfig", "daemon"},
-    "lab": {"client", "dev", "install", "kubeconfig", "kernel", "crds", "daemon"},
-    "checker": set(),
-    "integration": set(),
-    "features": set(),
-    "compat": {"lab", "checker", "crds", "machinery"},
-    "bench": {"lab", "crds", "controllers", "policy-compiler"},
+    "api-vip": "cluster daemon kernel",
+    "apiserver": "cel cluster crds daemon liveness machinery oidc podspec protocol raft reconcile scheduler "
+    "store workloads",
+    "attachments": "client daemon kernel nft plan",
+    "base2histogram": "",
+    "bench": "controllers crds lab policy-compiler",
+    "bgp": "",
+    "cel": "machinery",
+    "checker": "",
+    "cli": "client cluster command crds daemon plan podspec protocol restic",
+    "client": "codec daemon protocol reconcile",
+    "cluster": "client command daemon machinery protocol raft store",
+    "cluster-file": "cli client codec command crds daemon doctor podspec",
+    "codec": "",
+    "command": "client daemon",
+    "compat": "lab machinery",
+    "controllers": "client crds daemon liveness policy-compiler protocol reconcile",
+    "crds": "reconcile",
+    "daemon": "reconcile",
+    "dev": "command daemon",
+    "dns": "client daemon kernel protocol",
+    "doctor": "client codec command controllers crds daemon liveness machinery podspec policy-compiler "
+    "protocol",
+    "features": "",
+    "firewall": "daemon",
+    "image": "daemon",
+    "install": "client daemon firewall kernel",
+    "integration": "",
+    "kernel": "nft plan",
+    "kubelet": "client command daemon image plugins pod-worker podspec protocol restic runtime volume",
+    "lab": "client codec command crds daemon dev install kernel",
+    "lb": "daemon reconcile",
+    "litek8s": "api-vip apiserver cli cluster cluster-file command controllers crds daemon dev doctor install "
+    "lab lb machinery manifests migrate monitoring node-agent notify runtime web",
+    "liveness": "crds protocol reconcile",
+    "machinery": "reconcile",
+    "manifests": "client daemon machinery",
+    "migrate": "apiserver attachments client codec command crds daemon dns doctor install kubelet manifests "
+    "protocol runtime",
+    "monitoring": "client command daemon promql",
+    "nft": "",
+    "node-agent": "attachments bgp client command crds daemon dns firewall kernel kubelet liveness nft plan "
+    "podspec policy protocol proxy reconcile tunnel",
+    "notify": "client command crds daemon doctor reconcile",
+    "oidc": "cel daemon machinery",
+    "plan": "crds nft reconcile",
+    "plugins": "client daemon podspec volume",
+    "pod-worker": "podspec reconcile",
+    "podspec": "reconcile",
+    "policy": "client crds daemon kernel nft",
+    "policy-compiler": "codec crds",
+    "promql": "",
+    "protocol": "podspec",
+    "proxy": "client crds daemon kernel nft plan podspec protocol",
+    "raft": "reconcile store",
+    "reconcile": "",
+    "restic": "protocol volume",
+    "runtime": "daemon volume",
+    "scheduler": "podspec protocol reconcile",
+    "store": "",
+    "tunnel": "daemon kernel plan",
+    "volume": "",
+    "web": "cli client command crds daemon doctor podspec policy-compiler",
+    "workloads": "codec crds liveness machinery podspec protocol reconcile store",
 }
-# The crates that have client commands.
-for crate in (
-    "litek8s",
-    "cluster",
-    "doctor",
-    "inspect",
-    "migrate",
-    "monitoring",
-    "node-agent",
-    "peer",
-    "storage",
-    "web",
-):
-    ARROWS[crate].add("cli")
-# The commands that administer servers, on every system.
-ARROWS["litek8s"] |= {"cluster", "users"}
-# The command `notify`, and the loop that the binary hands to the server.
-ARROWS["litek8s"].add("notify")
-# The annotation that `vip drain` sets.
-ARROWS["litek8s"].add("crds")
-ARROWS["litek8s"].add("cluster-file")
-ARROWS["cluster-file"] = {"cli", "client", "daemon", "kubeconfig", "storage"}
-ARROWS["cluster-file"] |= {"codec", "crds", "doctor", "inspect", "podspec"}
-# The crates that start backup jobs on nodes.
-ARROWS["apiserver"].add("backup")
-ARROWS["storage"] |= {"backup", "restic"}
-# The crates that name restore points.
-ARROWS["doctor"].add("backup")
-ARROWS["web"].add("storage")
-# The crates that decode built-in kinds themselves.
-for crate in ("client", "inspect", "lab", "migrate", "policy-compiler", "workloads"):
-    ARROWS[crate].add("codec")
-# The two ends of an agent's watches.
-for crate in ("apiserver", "client"):
-    ARROWS[crate].add("watch-protocol")
 # What would bring a clock, a file, a socket or an executor into code that only decides.
-PURE = {"codec", "store", "machinery", "nft", "plan", "checker", "podspec", "quantity", "scheduler", "pod-worker"}
-PURE |= {"backup", "backup-controller", "watch-protocol"}
-PURE |= {"attach", "liveness", "workloads", "policy-compiler", "promql", "reachability", "reconcile"}
+PURE = {"codec", "store", "machinery", "nft", "plan", "checker", "podspec", "scheduler", "pod-worker", "protocol"}
+PURE |= {"liveness", "workloads", "policy-compiler", "promql", "reconcile"}
 IMPURE = {
     "tokio",
     "hyper",
@@ -171,9 +111,9 @@ def problems(packages):
         for dependency in package["dependencies"]:
             target, kind = dependency["name"], dependency["kind"]
             if target in ours:
-                if short(target) not in ARROWS[name] and kind != "dev":
+                if short(target) not in ARROWS[name].split() and kind != "dev":
                     yield f"{name} -> {short(target)}: not an arrow of the design"
-                elif kind == "dev" and short(target) in {"apiserver"} and name in {"controllers-core", "node-agent"}:
+                elif kind == "dev" and short(target) in {"apiserver"} and name in {"controllers", "node-agent"}:
                     yield f"{name} -> {short(target)}: not even in tests"
             elif kind != "dev" and name in PURE and target in IMPURE:
                 yield f"{name} -> {target}: {name} is pure"

@@ -14,7 +14,7 @@ ROOT = Path(__file__).absolute().parent.parent
 NAME = re.compile(r'"((?:netwrangler|litek8s)\.dev/(?!v\d)[\w.-]+)"')
 REASON = re.compile(r'"([A-Z][a-z]+[A-Za-z0-9]*)"')
 WRITES_REASONS = re.compile(
-    r"controllers/(src|policy/src/check)|doctor/(src|inspect)|crds/src/(names|mesh)\b|libs/client/src/node"
+    r"controllers/(src|policy/src/check)|doctor/src|crds/src/(names|mesh)\b|libs/client/src/node"
     r"|node-agent/(src|plan|policy|proxy|dns)|libs/protocol/.*reachability"
 )
 TESTS = re.compile(r"^(bench|compat)/|(^|/)(tests?|fixtures?)[/.]|_tests\.rs$")

@@ -1,4 +1,4 @@
-//! The leader's loop around `litek8s-backup-controller`: stores each decision, and follows the jobs that it names. restic
+//! The leader's loop around `litek8s_workloads::backups`: stores each decision, and follows the jobs that it names. restic
 //! runs only on nodes. Without a BackupConfig the loop waits for one, and for nothing else.
 
 mod agent;
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::future::select_all;
-use litek8s_backup_controller::{Event, Report, Start, config_key, decide};
 use litek8s_crds::backup::BackupConfigStatus;
 use litek8s_store::{Command, GroupResource, Outcome, Precondition, View};
+use litek8s_workloads::backups::{Event, Report, Start, config_key, decide};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

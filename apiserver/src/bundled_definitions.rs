@@ -24,7 +24,7 @@ struct Bundled {
 
 const BACKUP_CONFIG: Bundled = Bundled {
     name: litek8s_crds::backup::DEFINITION,
-    manifest: litek8s_backup_controller::DEFINITION,
+    manifest: litek8s_workloads::backups::DEFINITION,
     update: upgrade,
 };
 

@@ -38,7 +38,7 @@ fn controllers(api: &Arc<Api>, term: u64) -> Vec<Box<dyn Controller>> {
         Box::new(attributes_class::Protection),
         Box::new(autoscaler::Autoscalers::new(api.clone(), term)),
         Box::new(certificates::Certificates),
-        Box::new(fencing::Fencing::new(litek8s_podspec::fence::RELEASE_DELAY)),
+        Box::new(fencing::Fencing::new(litek8s_protocol::fence::RELEASE_DELAY)),
         Box::new(flow_control::FlowControl::new()),
         Box::new(load_balancer::LoadBalancers::new()),
         Box::new(server_nodes::ServerNodes::new()),

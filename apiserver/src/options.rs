@@ -143,7 +143,6 @@ pub struct Options {
 
 /// Settings of the cluster. Those of the built-in controllers are named as the flags of kube-controller-manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::Args)]
-#[non_exhaustive]
 pub struct ControllerOptions {
     /// A virtual IP for the API, held by one ready server at a time. Give an unused address on the
     /// servers' LAN, or an IPv4 and an IPv6 address separated by a comma. Servers that join inherit

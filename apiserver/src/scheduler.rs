@@ -78,7 +78,7 @@ impl Session {
             attempts: JoinSet::new(),
             items: JoinSet::new(),
         };
-        for namespace in litek8s_podspec::local_path::config::NAMESPACES {
+        for namespace in litek8s_protocol::local_path::config::NAMESPACES {
             for object in view.list(&GroupResource::new("", "configmaps"), Some(namespace)) {
                 session.apply_local_path_config(object, true);
             }
@@ -154,7 +154,7 @@ impl Session {
 
     /// Ignores any other object.
     fn apply_local_path_config(&mut self, object: &Object, exists: bool) {
-        use litek8s_podspec::local_path::config::{NAME, NAMESPACES};
+        use litek8s_protocol::local_path::config::{NAME, NAMESPACES};
         let (namespace, name) = (&*object.key.namespace, &*object.key.name);
         if name == NAME
             && NAMESPACES.contains(&namespace)

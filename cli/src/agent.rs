@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use kube::Client;
 use kube::client::Body;
 use litek8s_daemon::message::readable;
-use litek8s_podspec::local_path::transfer::{STAT_PATH, Stat};
+use litek8s_protocol::local_path::transfer::{STAT_PATH, Stat};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

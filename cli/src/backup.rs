@@ -21,7 +21,7 @@ use crate::repository::jobs::{self, Jobs};
 /// The arguments of `litek8s backup`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     action: Action,
@@ -69,7 +69,7 @@ impl Command {
             if result.is_none() {
                 running.cancel().await;
             }
-            result.with_context(|| format!("interrupted{consequence}"))?.map_err(litek8s_cli::advise)
+            result.with_context(|| format!("interrupted{consequence}"))?.map_err(litek8s_command::advise)
         })
     }
 

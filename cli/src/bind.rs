@@ -10,11 +10,11 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_cli::is_name;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
+use litek8s_command::is_name;
 use litek8s_daemon::{errln, outln};
-use litek8s_podspec::local_path;
-use litek8s_podspec::local_path::inventory::GENERATION;
+use litek8s_protocol::local_path;
+use litek8s_protocol::local_path::inventory::GENERATION;
 use serde_json::{Value, json};
 
 use crate::agent;
@@ -36,7 +36,7 @@ pub(crate) struct Restore {
     claim: Option<Claim>,
     /// The volume's node. Needed if several nodes have the volume, or if another node is
     /// unreachable
-    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
     node: Option<String>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Import {
     /// The absolute path of the directory on its node
     directory: PathBuf,
     /// The node that has the directory
-    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
     node: String,
     /// The PVC to bind the directory to
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
@@ -195,7 +195,7 @@ impl Claim {
     /// Gives `NAME` and `pvc/NAME` the client's namespace, unless there is a namespace `pvc`.
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Self> {
         let is_kind =
-            matches!(litek8s_cli::split_kind(&self.to_string()), Some(("PersistentVolumeClaim", _)))
+            matches!(litek8s_command::split_kind(&self.to_string()), Some(("PersistentVolumeClaim", _)))
                 && Api::<Namespace>::all(client.clone()).get_opt(&self.namespace).await?.is_none();
         let namespace = if is_kind || self.namespace.is_empty() {
             client.default_namespace()

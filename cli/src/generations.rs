@@ -1,4 +1,4 @@
-//! What the nodes have announced about the copies of their volumes ([`litek8s_podspec::local_path::inventory`]).
+//! What the nodes have announced about the copies of their volumes ([`litek8s_protocol::local_path::inventory`]).
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use k8s_openapi::jiff::Timestamp;
 use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
-use litek8s_podspec::local_path::inventory::{self, Generation, Inventory};
-use litek8s_podspec::local_path::is_restored;
+use litek8s_protocol::local_path::inventory::{self, Generation, Inventory};
+use litek8s_protocol::local_path::is_restored;
 
 /// The directories of each node that has answered.
 pub(crate) type Reports = BTreeMap<String, Vec<Directory>>;

@@ -11,8 +11,8 @@ use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
 use litek8s_daemon::errln;
-use litek8s_podspec::local_path::inventory::Generation;
-use litek8s_podspec::local_path::{self, transfer};
+use litek8s_protocol::local_path::inventory::Generation;
+use litek8s_protocol::local_path::{self, transfer};
 use serde::Serialize;
 
 use crate::agent;

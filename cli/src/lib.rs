@@ -9,15 +9,17 @@ mod interrupt;
 mod inventory;
 mod list;
 mod other;
+pub mod peer;
 mod repository;
 pub mod restore;
 mod transfer;
+pub mod users;
 
 use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use litek8s_client::transport;
-use litek8s_daemon::output::Output;
+use litek8s_command::output::Output;
 use tokio_util::sync::CancellationToken;
 
 use interrupt::Interrupt;
@@ -27,7 +29,7 @@ pub use restore::consent::Consent;
 /// The arguments of `litek8s volume`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     action: Action,
@@ -75,12 +77,12 @@ impl Command {
             Action::Move(transfer) => transfer.run(&client, interrupt).await,
             Action::Rebind(rebind) => rebind.run(&client, interrupt).await,
         };
-        finished.map_err(litek8s_cli::advise)
+        finished.map_err(litek8s_command::advise)
     }
 }
 
 async fn connect(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Client> {
-    let mut config = litek8s_cli::config(kubeconfig).await?;
+    let mut config = litek8s_command::config(kubeconfig).await?;
     // It would repeat for minutes what a stopped agent or a disruption budget refuses.
     config.default_retry = false;
     transport::command_client(config)

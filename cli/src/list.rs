@@ -2,8 +2,8 @@
 
 use kube::Client;
 use litek8s_client::local_volumes;
+use litek8s_command::output::{Format, columns, describe_size};
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{Format, columns, describe_size};
 
 use crate::inventory::{self, Volume};
 use crate::other::{self, Other};
@@ -33,7 +33,7 @@ pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()>
     };
     let mut volumes: Vec<Row> =
         own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
-    if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
+    if let Some(namespace) = litek8s_command::Overrides::get().namespace {
         volumes.retain(|row| {
             let (Row::LocalPath(Volume { claim, .. }) | Row::Other(Other { claim, .. })) = row;
             claim.as_ref().is_some_and(|claim| claim.starts_with(&format!("{namespace}/")))

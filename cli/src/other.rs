@@ -5,7 +5,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::{Client, ResourceExt};
 use litek8s_client::{Selector, list};
-use litek8s_podspec::local_path;
+use litek8s_protocol::local_path;
 use serde::{Deserialize, Serialize};
 
 use crate::{agent, inventory};
@@ -68,7 +68,7 @@ pub(crate) async fn read(client: &Client) -> Result<Vec<Other>> {
 /// The claims of the client's namespace, for a user who may see no more.
 pub(crate) async fn read_claims(client: &Client) -> Result<Vec<Other>> {
     let namespace = client.default_namespace();
-    ensure!(litek8s_cli::is_name(namespace), "{namespace:?} is not the name of a namespace");
+    ensure!(litek8s_command::is_name(namespace), "{namespace:?} is not the name of a namespace");
     let claims = list(client, Selector::namespace(namespace)).await.context("failed to list the PVCs")?;
     let row = |claim: &PersistentVolumeClaim| Other {
         name: claim.spec.as_ref().and_then(|spec| spec.volume_name.clone()),

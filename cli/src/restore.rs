@@ -25,8 +25,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use kube::Client;
-use litek8s_backup::files::Paths;
-use litek8s_daemon::output::printable;
+use litek8s_command::output::printable;
+use litek8s_protocol::backup::files::Paths;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +36,7 @@ use sources::Sources;
 /// The arguments of `litek8s restore`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     action: Option<Action>,
@@ -81,7 +81,7 @@ impl Command {
             if result.is_none() {
                 running.cancel().await;
             }
-            result.with_context(|| format!("interrupted{consequence}"))?.map_err(litek8s_cli::advise)
+            result.with_context(|| format!("interrupted{consequence}"))?.map_err(litek8s_command::advise)
         })
     }
 

@@ -1,4 +1,4 @@
-//! `litek8s volume move`. All of its state is on the PersistentVolume ([`litek8s_podspec::local_path::transfer`]), so it can
+//! `litek8s volume move`. All of its state is on the PersistentVolume ([`litek8s_protocol::local_path::transfer`]), so it can
 //! end at any point, and be run again or cancelled from any machine.
 
 mod copy;
@@ -17,7 +17,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::{Directory, UNMEASURED_PATH};
 use litek8s_daemon::{errln, outln};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::local_path::transfer::Location;
 
 use crate::bind::Claim;
 use crate::generations::{Generations, Reports};
@@ -41,7 +41,7 @@ pub(crate) struct Move {
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Claim,
     /// The destination node
-    #[arg(long, visible_alias = "node", value_name = "NODE", value_parser = litek8s_cli::name_of("Node"), required_unless_present = "cancel")]
+    #[arg(long, visible_alias = "node", value_name = "NODE", value_parser = litek8s_command::name_of("Node"), required_unless_present = "cancel")]
     to: Option<String>,
     /// The parent directory on the destination node; by default the one for new volumes
     #[arg(long, value_name = "DIR")]

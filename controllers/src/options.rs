@@ -53,7 +53,6 @@ pub struct Options {
 
 /// The flag of the policy controller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
-#[non_exhaustive]
 pub struct PolicyOptions {
     /// Compile NetworkPolicies and ClusterNetworkPolicies for the agents, which need --policy true as well.
     #[arg(long, value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
@@ -69,7 +68,6 @@ impl PolicyOptions {
 
 /// The flag of the election among replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
-#[non_exhaustive]
 pub struct ElectionOptions {
     /// The Node that this replica runs on. With this flag, another replica takes over 3 seconds
     /// after the node fails, instead of 15.

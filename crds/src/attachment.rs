@@ -18,7 +18,6 @@ pub type AttachmentReports = BTreeMap<String, AttachmentReport>;
 /// One node's observations about one VipNetwork.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AttachmentReport {
     /// The interface that the VipNetwork named for this node, or that the node has detected.
     pub interface: String,
@@ -47,7 +46,6 @@ pub struct AttachmentReport {
 
 /// How a node's own addresses relate to a VipNetwork.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Addressing {
     /// It has one in the network, on the network's interface.
     InNetwork,
@@ -64,7 +62,6 @@ pub enum Addressing {
 
 /// The result of probing a router by ARP or neighbour solicitation, since the agent started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum RouterState {
     /// The interface is unusable or has no hardware address, or the node is the router.
     NotProbed,

@@ -58,7 +58,6 @@ pub const MAINTAINED: &str = "Maintained";
     doc = "Backs up a cluster snapshot and all local volumes to a restic repository."
 )]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupConfigSpec {
     /// As restic names it: an absolute path, or `sftp:`, `rest:` or `s3:` and a location.
     pub repository: String,
@@ -95,7 +94,6 @@ impl Eq for BackupConfigSpec {}
 /// As the `--keep-` flags of `restic forget`. The newest backup is always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Keep {
     /// So many of the newest.
     pub last: u32,

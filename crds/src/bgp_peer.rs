@@ -37,7 +37,6 @@ use crate::selector::Selector;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BgpPeerSpec {
     /// The router's address, which must not be link-local. The session carries the routes of its address family.
     #[schemars(schema_with = "schema::ip")]
@@ -80,7 +79,6 @@ pub struct BgpPeerSpec {
 /// The observed state of a BgpPeer.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BgpPeerStatus {
     /// The metadata.generation that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,7 +96,6 @@ pub struct BgpPeerStatus {
 /// The state of one node's session with a BgpPeer, as its agent reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BgpSession {
     /// Whether the session is established.
     pub established: bool,

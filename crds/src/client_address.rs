@@ -24,7 +24,6 @@ pub fn is_requested(service: &Service) -> bool {
 /// The value of [`ANNOTATION_TUNNEL`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TunnelReport {
     /// The boot for which it holds. An agent of an earlier release neither makes the tunnel nor removes the report.
     #[serde(rename = "bootID")]

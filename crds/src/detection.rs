@@ -21,7 +21,6 @@ const HOST_BITS: u128 = u64::MAX as u128;
 
 /// The link that the nodes have found for a VipNetwork.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DetectedLink {
     /// The network in use. Unset until the nodes have found exactly one.
     #[serde(rename = "networkCIDR", default, skip_serializing_if = "Option::is_none")]
@@ -50,7 +49,6 @@ pub struct DetectedLink {
 /// What one node has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct DetectedNode {
     /// The name of the Node.
     pub node_name: String,

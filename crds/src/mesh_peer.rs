@@ -32,7 +32,6 @@ use crate::schema;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MeshPeerSpec {
     /// The device's WireGuard public key, as `wg pubkey` prints it.
     #[schemars(schema_with = "public_key")]
@@ -56,7 +55,6 @@ pub struct MeshPeerSpec {
 /// The values for the device's WireGuard configuration, and the state of its connection.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MeshPeerStatus {
     /// The device's addresses, one of each family. Pods and network policies see them as the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

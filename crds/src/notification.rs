@@ -30,7 +30,6 @@ pub const DELIVERED: &str = "Delivered";
     doc = "Sends a message when the cluster has a lasting problem, and when it has ended."
 )]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NotificationSpec {
     /// The name of the cluster in the title of each message.
     pub cluster_name: String,
@@ -70,7 +69,6 @@ impl Default for NotificationSpec {
 
 /// A service that gets messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Receiver {
     /// Selects the keys `NAME.url` and `NAME.token` of the Secret.
     pub name: String,
@@ -87,7 +85,6 @@ impl Receiver {
 
 /// A pattern for the problems about which no message is sent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Silence {
     /// As messages name it, such as `Node pi-2`. A `*` matches any text, and case is ignored.
     pub object: String,
@@ -109,7 +106,6 @@ impl Silence {
 /// What the leader has found and delivered.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NotificationStatus {
     /// [`READY`] and [`DELIVERED`].
     pub conditions: Vec<Condition>,

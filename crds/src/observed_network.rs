@@ -19,7 +19,6 @@ use crate::vip_network::VipNetworkStatus;
 /// An object of the kind VipNetwork with all of its fields.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Object", into = "Object")]
-#[non_exhaustive]
 pub struct ObservedNetwork {
     /// The VipNetwork as its owner wrote it, with the rest of its status.
     pub network: VipNetwork,
@@ -29,7 +28,6 @@ pub struct ObservedNetwork {
 
 /// What the controller has learned about a VipNetwork's link, and what it wants to know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct LinkStatus {
     /// What the nodes have found, if the specification leaves out `interface`, `networkCIDR` or `gatewayIP`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,7 +58,6 @@ pub struct Allocation {
 /// A request to one node to check whether other devices use some addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct PoolProbe {
     /// The Node that sends the probes.
     #[schemars(schema_with = "schema::name")]

@@ -10,7 +10,6 @@ pub const PROBES_PATH: &str = "/probes";
 /// What a probe tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum ProbeKind {
     /// A TCP connection to the cluster IP of the Service `default/kubernetes`.
     Api,
@@ -34,7 +33,6 @@ pub enum ProbeKind {
 /// Why a probe failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum ProbeFailure {
     /// No answer came in time.
     Timeout,
@@ -66,7 +64,6 @@ impl std::fmt::Display for ProbeFailure {
 
 /// The result of one probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Probe {
     /// What it tests.
     pub kind: ProbeKind,

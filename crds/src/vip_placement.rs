@@ -20,7 +20,6 @@ use crate::vip_address::{VipAddress, VipAddressSpec, VipAddressStatus, VipEndpoi
 /// An object of the kind VipAddress with all of its fields.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Object", into = "Object")]
-#[non_exhaustive]
 pub struct VipPlacement {
     /// The VIP on the node that holds it.
     pub address: VipAddress,
@@ -33,7 +32,6 @@ pub struct VipPlacement {
 /// A standby node, which takes over the VIP if its node fails while no API server is reachable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct VipSuccessor {
     /// The Node.
     #[schemars(schema_with = "schema::name")]

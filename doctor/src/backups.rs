@@ -2,10 +2,10 @@
 
 mod coverage;
 
+use crate::inspect::LastBackup;
+use crate::inspect::objects::{key, title};
 use jiff::{SignedDuration, Timestamp};
 use litek8s_crds::backup::{self, BackupConfig, Task};
-use litek8s_inspect::LastBackup;
-use litek8s_inspect::objects::{key, title};
 
 use crate::report::backups::ClaimBackup;
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -121,9 +121,9 @@ fn stopped(config: &BackupConfig, now: Timestamp) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_inspect::Listed;
-    use litek8s_inspect::request::Failure;
-    use litek8s_podspec::local_path::NODE;
+    use crate::inspect::Listed;
+    use crate::inspect::request::Failure;
+    use litek8s_protocol::local_path::NODE;
     use serde_json::{Value, json};
 
     use super::*;

@@ -7,9 +7,9 @@ mod pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::objects::{containers, controller, is_pod_ready, ports, title};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{containers, controller, is_pod_ready, ports, title};
 use litek8s_podspec::is_terminal;
 
 use crate::evidence::{ConfigMaps, Dropped, whole_config_maps};

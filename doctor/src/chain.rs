@@ -6,10 +6,10 @@ mod url;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::objects::{controller, is_client, placed_title, title, tls_secrets, users};
 use anyhow::{Context, bail, ensure};
 use kube::ResourceExt;
-use litek8s_cli::{KINDS, split_kind};
-use litek8s_inspect::objects::{controller, is_client, placed_title, title, tls_secrets, users};
+use litek8s_command::{KINDS, split_kind};
 
 use crate::report::namespace_of;
 use crate::workloads::Workload;
@@ -149,7 +149,7 @@ fn require(cluster: &Snapshot, kind: &str) -> anyhow::Result<()> {
         "MeshPeer" => cluster.mesh_peers.complete().err(),
         _ => None,
     };
-    failure.map_or(Ok(()), |failure| Err(litek8s_cli::failure(failure.code, failure.message)))
+    failure.map_or(Ok(()), |failure| Err(litek8s_command::failure(failure.code, failure.message)))
 }
 
 /// The workloads and pods that a Service selects, or the policies and gateways that select a pod.

@@ -2,10 +2,10 @@
 
 pub(crate) mod volumes;
 
+use crate::inspect::objects::title;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
-use litek8s_inspect::objects::title;
 use litek8s_podspec::claim_name;
 
 use crate::events::{RESTORE_COMMAND, VOLUME_COMMAND, Warnings, mentions};

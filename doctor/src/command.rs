@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::inspect::{print_wrapped, request};
 use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
-use litek8s_daemon::output::{Format, Output};
-use litek8s_inspect::{print_wrapped, request};
+use litek8s_command::output::{Format, Output};
 
 use crate::progress::Progress;
 use crate::{Area, Finding, Mode, Report, Severity, chain, examine, local};
@@ -17,7 +17,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `litek8s doctor`.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct Options {
     /// Check only this target and what it depends on: KIND/NAME, such as deploy/web, or the URL of
     /// an Ingress or a Service
@@ -28,7 +27,7 @@ pub struct Options {
     #[arg(long, short, value_name = "NAME", conflicts_with = "local")]
     pub namespace: Option<String>,
     /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
@@ -83,11 +82,11 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         return Ok(of_agent(local::ask().await));
     }
     let is_narrow = options.target.is_some() || options.namespace.is_some();
-    let names_cluster = options.kubeconfig.is_some() || litek8s_cli::Overrides::get().context.is_some();
-    let client = match litek8s_inspect::client(options.kubeconfig.clone()).await {
+    let names_cluster = options.kubeconfig.is_some() || litek8s_command::Overrides::get().context.is_some();
+    let client = match crate::inspect::client(options.kubeconfig.clone()).await {
         Ok(client) => client,
         Err(error) if is_narrow => return Err(error),
-        Err(error) if error.is::<litek8s_cli::Expired>() => {
+        Err(error) if error.is::<litek8s_command::Expired>() => {
             let mut report = Report::default();
             report.add(Finding::new(
                 Severity::Error,

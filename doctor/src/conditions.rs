@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::controller;
 use jiff::{SignedDuration, Timestamp};
-use litek8s_inspect::objects::controller;
 use serde_json::Value;
 
 use crate::events::excerpt;

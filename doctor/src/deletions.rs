@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::inspect::Listed;
+use crate::inspect::objects::title;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
-use litek8s_inspect::Listed;
-use litek8s_inspect::objects::title;
 
 use crate::events::excerpt;
 use crate::evidence::Kinds;

@@ -1,6 +1,6 @@
 //! The cluster's DNS: the nodes' own, or the pods behind `kube-system/kube-dns` where the nodes do not answer. Pure.
 
-use litek8s_inspect::objects::{key, node_condition};
+use crate::inspect::objects::{key, node_condition};
 
 use crate::nodes::of_condition;
 use crate::services::served;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::last_seen;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ObjectMeta;
-use litek8s_inspect::objects::last_seen;
 
 use crate::{Finding, Snapshot};
 
@@ -63,7 +63,7 @@ pub(crate) fn excerpt(text: &str) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-/// The finding with what a probe, a hook or a container runtime has reported. See [`litek8s_inspect::Quotation`].
+/// The finding with what a probe, a hook or a container runtime has reported. See [`crate::inspect::Quotation`].
 pub(crate) fn with_error(finding: Finding, error: &str) -> Finding {
     finding.quoting("the error is", &excerpt(error))
 }

@@ -10,12 +10,12 @@ pub(crate) mod logs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::inspect::objects::containers;
+use crate::inspect::request;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::{Client, ResourceExt};
-use litek8s_inspect::objects::containers;
-use litek8s_inspect::request;
 use serde_json::Value;
 
 use crate::Snapshot;
@@ -84,7 +84,7 @@ pub(crate) async fn config_maps(client: &Client, cluster: &Snapshot, namespace: 
         let home = pod.namespace().unwrap_or_default();
         for name in whole_config_maps(pod).chain(containers(pod).flat_map(keyed_config_maps)) {
             // A pod may name any text, which must not become part of a path.
-            if litek8s_cli::is_name(name) {
+            if litek8s_command::is_name(name) {
                 wanted.insert((namespace != Some(home.as_str()), home.clone(), name.clone()));
             }
         }

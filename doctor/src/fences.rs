@@ -1,8 +1,8 @@
 //! The pods that ask for a fence and have none, so that they would not fail over. Pure.
 
+use crate::inspect::objects::{is_pod_ready, title};
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_inspect::objects::{is_pod_ready, title};
-use litek8s_podspec::fence::{self, ANNOTATION_FENCE};
+use litek8s_protocol::fence::{self, ANNOTATION_FENCE};
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
 

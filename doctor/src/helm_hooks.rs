@@ -1,8 +1,8 @@
 //! Extends the fix for a Helm hook that needs an object which does not exist. The hook runs before the chart's other
 //! objects are created, and Helm refuses to install over one that was made by hand. Pure.
 
+use crate::inspect::objects::{controller, title};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{controller, title};
 
 use crate::claims::volumes::of_deleted_claim;
 use crate::{Report, Snapshot};

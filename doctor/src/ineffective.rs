@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{controller, title};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
-use litek8s_inspect::objects::{controller, title};
 use litek8s_podspec::matches_labels;
 
 use crate::report::doubt::{CONTAINER_STILL_RUNS, POLICY_SELECTS_NO_POD, UNKNOWN_SERVICE_NAME};

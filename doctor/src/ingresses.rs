@@ -4,10 +4,10 @@ mod controllers;
 
 use std::collections::BTreeSet;
 
+use crate::inspect::objects::{ports, title};
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{ports, title};
 
 use crate::{Area, Finding, Report, Severity, Snapshot, workloads};
 pub(crate) use controllers::Controllers;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::inspect::objects::title;
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_inspect::objects::title;
 use litek8s_podspec::facts::PodFacts;
 
 /// The facts about a pod, or why there are none.

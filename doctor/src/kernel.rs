@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{node_condition, title};
 use kube::ResourceExt;
 use litek8s_crds::names::CONDITION_KERNEL_FEATURE_MISSING;
-use litek8s_inspect::objects::{node_condition, title};
 
 use crate::nodes::of_condition;
 use crate::{Area, Report, Severity, Snapshot};

@@ -1,10 +1,10 @@
 //! What leaves every pod ready and yet blocks an eviction or an update, or ends a program now and then. Each may be
 //! meant or over, so only a chain shows it. Pure.
 
+use crate::inspect::objects::{container_statuses, title};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_inspect::objects::{container_statuses, title};
 
 use crate::conditions::GRACE;
 use crate::evidence::{Kinds, Object};

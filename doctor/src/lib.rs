@@ -5,7 +5,7 @@
 //! ```
 //!
 //! What cannot be read is a finding of its own, so a report never claims more than was seen. The mesh and the VIPs are
-//! judged by the controllers' own code, in [`litek8s_inspect`].
+//! judged by the controllers' own code, in [`crate::inspect`].
 
 mod backups;
 mod calls;
@@ -22,6 +22,7 @@ mod fences;
 mod helm_hooks;
 mod ineffective;
 mod ingresses;
+pub mod inspect;
 mod inspections;
 mod kernel;
 mod latent;
@@ -60,11 +61,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use kube::Client;
 
+pub use crate::inspect::{Area, Finding, Severity};
+use crate::inspect::{PublicPorts, Scope, Snapshot, VipDiagnosis};
 pub use command::{Options, run};
 pub use diagnosis::Diagnosis;
 use evidence::Evidence;
-pub use litek8s_inspect::{Area, Finding, Severity};
-use litek8s_inspect::{PublicPorts, Scope, Snapshot, VipDiagnosis};
 use progress::Progress;
 pub use report::{AreaSummary, Report};
 pub use storage::longhorn_lacks_root;
@@ -74,7 +75,6 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// How far a diagnosis goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Mode {
     /// Reads objects, the servers' health and certificates, and the ends of failing programs' logs. No node probes.
     ReadOnly,
@@ -242,7 +242,7 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
 
 #[cfg(test)]
 mod fixture {
-    use litek8s_inspect::{Listed, NodeStates};
+    use crate::inspect::{Listed, NodeStates};
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::ResourceExt;
-use litek8s_backup::copies;
-use litek8s_podspec::local_path::CREATED;
-use litek8s_podspec::local_path::inventory::{self, Generation, Inventory, claim_of};
-use litek8s_podspec::local_path::transfer::{Location, OBSOLETE, TARGET};
+use litek8s_protocol::backup::copies;
+use litek8s_protocol::local_path::CREATED;
+use litek8s_protocol::local_path::inventory::{self, Generation, Inventory, claim_of};
+use litek8s_protocol::local_path::transfer::{Location, OBSOLETE, TARGET};
 
 use crate::restore::{restore_fix, switch_command, without_data};
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -181,8 +181,8 @@ fn orphan(
 
 #[cfg(test)]
 mod tests {
-    use litek8s_podspec::local_path::NODE;
-    use litek8s_podspec::local_path::inventory::{GENERATION, INVENTORY};
+    use litek8s_protocol::local_path::NODE;
+    use litek8s_protocol::local_path::inventory::{GENERATION, INVENTORY};
     use serde_json::json;
 
     use super::*;

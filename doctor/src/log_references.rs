@@ -4,9 +4,9 @@
 mod accounts;
 mod files;
 
+use crate::inspect::objects::{containers, ports, title};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{containers, ports, title};
 
 use crate::evidence::bindings::BoundAccount;
 use crate::inspections::Inspections;

@@ -1,9 +1,9 @@
 //! Nodes that fell silent when the servers' addresses changed. The fault is then not theirs. Pure.
 
+use crate::inspect::NodeState;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
-use litek8s_inspect::NodeState;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
@@ -77,7 +77,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_inspect::NodeStates;
+    use crate::inspect::NodeStates;
     use serde_json::{Value, json};
 
     use super::*;

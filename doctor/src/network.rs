@@ -1,11 +1,11 @@
 //! The mesh, its relays and the VIPs, which the controllers' own code judges.
 
+use crate::inspect::objects::{is_client, placed_title, title, users};
+use crate::inspect::request::Failure;
+use crate::inspect::{MeshDiagnosis, Reported, VipDiagnosis};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{MeshPeer, names};
-use litek8s_inspect::objects::{is_client, placed_title, title, users};
-use litek8s_inspect::request::Failure;
-use litek8s_inspect::{MeshDiagnosis, Reported, VipDiagnosis};
 
 use crate::events::mentions;
 use crate::report::NOT_IN_USE;

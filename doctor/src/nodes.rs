@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::NodeState;
+use crate::inspect::objects::node_condition;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
-use litek8s_inspect::NodeState;
-use litek8s_inspect::objects::node_condition;
-use litek8s_podspec::local_path::inventory::VOLUME_PRESSURE;
+use litek8s_protocol::local_path::inventory::VOLUME_PRESSURE;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
 

@@ -1,7 +1,7 @@
 //! Notifications that do not reach their receivers. Their owner would otherwise take the silence for good news. Pure.
 
+use crate::inspect::objects::title;
 use litek8s_crds::notification::{DELIVERED, NAME};
-use litek8s_inspect::objects::title;
 use serde_json::Value;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::inspect::objects::title;
 use kube::ResourceExt;
-use litek8s_inspect::objects::title;
 
 use crate::report::doubt::CONFIGURATION_OUTDATED;
 use crate::runtime::pods::finding;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::objects::{key, service_of, title};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
-use litek8s_inspect::objects::{key, service_of, title};
 
 use crate::dns::KUBE_DNS;
 use crate::services::{finding, has_cluster_ip, is_alias, is_external, selected, served};

@@ -4,13 +4,13 @@ pub(crate) mod dns;
 
 use std::net::IpAddr;
 
+use crate::inspect::objects::{ports, title};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::networking::v1::{
     Ingress, IngressServiceBackend, NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPort,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_inspect::objects::{ports, title};
 use litek8s_podspec::matches_labels;
 use litek8s_policy_compiler::model::{Connection, Model, Reason};
 use litek8s_policy_compiler::pod_addresses;

@@ -173,7 +173,7 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
 mod tests {
     use super::*;
     use crate::fixture::found;
-    use litek8s_inspect::request::Failure;
+    use crate::inspect::request::Failure;
 
     #[test]
     fn each_failed_probe_and_each_node_that_was_not_asked_is_a_finding() {

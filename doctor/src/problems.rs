@@ -11,11 +11,11 @@ mod keys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::inspect::Members;
+use crate::inspect::objects::is_pod_ready;
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use kube::Client;
-use litek8s_inspect::Members;
-use litek8s_inspect::objects::is_pod_ready;
 use tokio::time::Instant;
 
 use crate::evidence::{self, Evidence, Kinds};
@@ -30,7 +30,6 @@ const EVIDENCE_AGE: Duration = Duration::from_secs(300);
 
 /// One root cause. Its strings may hold any text that users or nodes wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// Identifies the problem on every server for as long as it lasts, such as `nodes/Node a`,
     /// `runtime/Deployment shop/web` or `servers/Server a/SnapshotFailed`. It has no pod names, counts or times, and it
@@ -58,7 +57,6 @@ pub struct Problem {
 
 /// The result of one evaluation.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Problems {
     /// The root causes, ordered by key. No two have the same key.
     pub found: Vec<Problem>,
@@ -137,7 +135,8 @@ impl Problem {
     fn new(key: String, object: String, root: Finding, consequences: Vec<Finding>) -> Self {
         let message =
             if object == root.object { root.message } else { format!("{}: {}", root.object, root.message) };
-        let namespace = namespace_of(&object).filter(|name| litek8s_cli::is_name(name)).map(str::to_owned);
+        let namespace =
+            namespace_of(&object).filter(|name| litek8s_command::is_name(name)).map(str::to_owned);
         let (severity, area, reason, fix) = (root.severity, root.area, root.reason, root.cure);
         Self {
             key,

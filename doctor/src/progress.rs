@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::inspect::printable;
 use litek8s_daemon::errln;
-use litek8s_inspect::printable;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{Finding, Report, Severity, Snapshot, chain, claims, dns, nodes, runtime, services, workloads};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::inspect::Members;
+use crate::inspect::request::{self, Failure};
 use kube::Client;
-use litek8s_inspect::Members;
-use litek8s_inspect::request::{self, Failure};
 use tokio::time::{sleep, timeout};
 
 use crate::progress::Progress;

@@ -1,6 +1,6 @@
 //! A restore that was never confirmed, and a recovery file that is out of date. Pure.
 
-use litek8s_inspect::objects::title;
+use crate::inspect::objects::title;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::Quotation;
+use crate::inspect::objects::{last_seen, pod_condition};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
-use litek8s_inspect::Quotation;
-use litek8s_inspect::objects::{last_seen, pod_condition};
 
 use crate::events::{excerpt, with_error};
 use crate::evidence::Kinds;

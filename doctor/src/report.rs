@@ -8,8 +8,8 @@ pub(crate) mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::inspect::{Listed, PublicPorts, printable};
 use litek8s_client::diagnostics::{AgentStatus, Entry, State};
-use litek8s_inspect::{Listed, PublicPorts, printable};
 use serde::Serialize;
 
 use crate::inspections::Inspections;
@@ -33,7 +33,6 @@ const NOT_CHECKED: &str = "not checked";
 
 /// What a diagnosis has found.
 #[derive(Debug, Clone, Default, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Every area, with what was seen of it. None if only the agent was asked.
     pub areas: Vec<AreaSummary>,
@@ -82,7 +81,6 @@ impl From<Finding> for Problem {
 
 /// What was seen of one area.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct AreaSummary {
     /// The area.
     pub area: Area,
@@ -264,7 +262,7 @@ fn print_agent(status: &AgentStatus, formatter: &mut fmt::Formatter<'_>) -> fmt:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use litek8s_inspect::request::Failure;
+    use crate::inspect::request::Failure;
 
     #[test]
     fn errors_come_first_many_are_counted_and_what_was_not_seen_is_not_ok() {

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use crate::inspect::objects::is_pod_ready;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use litek8s_backup::copies;
-use litek8s_inspect::objects::is_pod_ready;
-use litek8s_podspec::local_path::inventory::{Generation, Inventory, claim_of};
-use litek8s_podspec::local_path::provisioned_for;
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::backup::copies;
+use litek8s_protocol::local_path::inventory::{Generation, Inventory, claim_of};
+use litek8s_protocol::local_path::provisioned_for;
+use litek8s_protocol::local_path::transfer::Location;
 
 use crate::{Area, Finding, Severity, Snapshot, claims};
 
@@ -89,7 +89,7 @@ pub(crate) fn without_data(
 
 #[cfg(test)]
 mod tests {
-    use litek8s_podspec::failover::CONDITION_REACHABLE;
+    use litek8s_protocol::failover::CONDITION_REACHABLE;
     use serde_json::{from_value, json};
 
     use super::*;

@@ -11,8 +11,8 @@ mod waiting;
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{controller, is_pod_ready, node_condition, title};
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_inspect::objects::{controller, is_pod_ready, node_condition, title};
 
 use crate::events::Warnings;
 use crate::nodes::{disk_failure, of_condition};

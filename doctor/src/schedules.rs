@@ -1,9 +1,9 @@
 //! CronJobs whose schedule has come due without a run, or whose runs cannot finish. Pure.
 
+use crate::inspect::objects::title;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
 use kube::ResourceExt;
-use litek8s_inspect::objects::title;
 use litek8s_machinery::cron::{self, Schedule};
 
 use crate::events::{Warnings, excerpt};

@@ -1,7 +1,7 @@
 //! The API servers: the health of the one that answers and, on a litek8s cluster, all members and the certificates.
 
+use crate::inspect::request::{self, Failure};
 use kube::Client;
-use litek8s_inspect::request::{self, Failure};
 use serde::Deserialize;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -45,10 +45,13 @@ pub(crate) fn is_litek8s(version: &str) -> bool {
 /// The server's version; without one, the finding that ends the diagnosis.
 pub(crate) async fn version(client: &Client) -> Result<String, Box<Finding>> {
     request::version(client).await.map_err(|failure| {
-        let (reason, cure) = match litek8s_cli::TlsFailure::of(&failure.message) {
+        let (reason, cure) = match litek8s_command::TlsFailure::of(&failure.message) {
             _ if failure.is_forbidden() => (
                 "Unauthorized",
-                format!("the server rejects the kubeconfig's credentials; {}", litek8s_cli::NEW_KUBECONFIG),
+                format!(
+                    "the server rejects the kubeconfig's credentials; {}",
+                    litek8s_command::NEW_KUBECONFIG
+                ),
             ),
             Some(tls) if tls.is_refusal() => ("Unauthorized", tls.to_string()),
             Some(tls) => ("ApiUnreachable", tls.to_string()),
@@ -121,7 +124,7 @@ pub(crate) fn not_ready(failure: &Failure) -> Finding {
     finding(Severity::Error, "the API", "ServerNotReady", message).with_cure(cure)
 }
 
-pub(crate) fn check_members(members: &litek8s_inspect::Members, report: &mut Report) {
+pub(crate) fn check_members(members: &crate::inspect::Members, report: &mut Report) {
     report.summarize(Area::Servers, members.summary());
     report.findings.extend(members.findings());
 }

@@ -8,14 +8,14 @@ mod reachability;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use crate::inspect::objects::{is_endpoint_ready, is_pod_ready, key, port, ports, service_of, title};
+use crate::inspect::{Listed, Reported};
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 use litek8s_crds::policy::Port;
 use litek8s_crds::{client_address, names};
-use litek8s_inspect::objects::{is_endpoint_ready, is_pod_ready, key, port, ports, service_of, title};
-use litek8s_inspect::{Listed, Reported};
 use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::named_ports;
 

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::Listed;
+use crate::inspect::objects::key;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
 use kube::ResourceExt;
-use litek8s_inspect::Listed;
-use litek8s_inspect::objects::key;
 use litek8s_podspec::claim_name;
 
 use crate::runtime::pods;

@@ -1,12 +1,13 @@
 //! The pods that a failed node keeps from running, and which of them wait for a person. Pure.
 
+use crate::inspect::objects::{controller, key};
+use crate::inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{controller, key};
-use litek8s_inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};
-use litek8s_podspec::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
-use litek8s_podspec::local_path::inventory::Generation;
-use litek8s_podspec::{claim_name, fence, matches_node, matches_node_selector};
+use litek8s_podspec::{claim_name, matches_node, matches_node_selector};
+use litek8s_protocol::failover::{ANNOTATION_SINGLE_INSTANCE, may_run_twice};
+use litek8s_protocol::fence;
+use litek8s_protocol::local_path::inventory::Generation;
 
 use crate::nodes::is_out_of_service;
 use crate::restore::lost_node_fix;
@@ -166,8 +167,8 @@ fn local_volume(cluster: &Snapshot, pod: &Pod) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_podspec::failover::CONDITION_REACHABLE;
-    use litek8s_podspec::local_path::NODE;
+    use litek8s_protocol::failover::CONDITION_REACHABLE;
+    use litek8s_protocol::local_path::NODE;
     use serde_json::{Value, from_value, json};
 
     use super::*;

@@ -1,10 +1,10 @@
 //! Rolling updates whose new pod needs what an old one holds, while no old one may stop first. Pure.
 
+use crate::inspect::objects::title;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use litek8s_inspect::objects::title;
 
 use crate::runtime::placement::repels;
 use crate::workloads;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use litek8s_inspect::objects::{key, ports, title};
+use crate::inspect::objects::{key, ports, title};
 use serde_json::Value;
 
 use crate::evidence::{Kinds, Object};

@@ -5,11 +5,11 @@ mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::objects::{controller, is_pod_ready, pod_state, title};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Service};
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
-use litek8s_inspect::objects::{controller, is_pod_ready, pod_state, title};
 use litek8s_podspec::is_terminal;
 
 use crate::events::{Warnings, fix_for};

@@ -4,8 +4,8 @@
 pub(crate) mod linux;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use litek8s_command::output::Output;
 use litek8s_daemon::logging::LogFormat;
-use litek8s_daemon::output::Output;
 
 use crate::parse::with_output;
 use crate::{client_flags, config, help};
@@ -61,19 +61,19 @@ pub(crate) enum Command {
     Cluster(litek8s_cluster_file::Command),
     /// List, move, rebind, restore and import the local-path volumes of all nodes
     #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list`"))]
-    Volume(litek8s_storage::Command),
+    Volume(litek8s_cli::Command),
     /// Run, list, check and restore backups of volumes and cluster state
     #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list` and \
      `--missing`"))]
-    Backup(litek8s_storage::backup::Command),
+    Backup(litek8s_cli::backup::Command),
     /// List restore points, and restore files, PVCs, a namespace or the whole cluster
     #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list` and \
      `--missing`"))]
-    Restore(litek8s_storage::restore::Command),
+    Restore(litek8s_cli::restore::Command),
     /// Get a message when something breaks: add receivers, send a test message, and silence problems
     Notify(litek8s_notify::Command),
     /// Let laptops and phones reach pods and Services with the WireGuard app
-    Peer(litek8s_peer::Command),
+    Peer(litek8s_cli::peer::Command),
     /// Run a load balancer that gives clients one address for several API servers
     #[command(args = [litek8s_lb::https_check_flag(), config::flag()])]
     Lb(litek8s_lb::Options),
@@ -108,7 +108,7 @@ pub(crate) enum Command {
     Doctor(litek8s_doctor::Options),
     /// Show the nodes, the connections between them, and the workloads with their pods
     #[command(arg = client_flags::namespace("Show only the workloads and pods of this namespace"))]
-    Tree(litek8s_controllers::inspect::Tree),
+    Tree(litek8s_doctor::inspect::Tree),
     /// Open a live, read-only view of the cluster in the browser
     Ui(litek8s_web::Options),
     /// Add a cluster to ~/.kube/config, or create and revoke kubeconfigs for other people
@@ -196,18 +196,18 @@ pub(crate) enum Snapshot {
 pub(crate) enum Vip {
     /// Show which node holds each virtual IP of a Service, and why
     #[command(visible_alias = "list")]
-    Explain(litek8s_controllers::inspect::Explain),
+    Explain(litek8s_doctor::inspect::Explain),
     /// Move all virtual IPs off a node, and keep them off it. Its pods keep running
     #[group(skip)]
     Drain {
         #[command(flatten)]
-        options: litek8s_controllers::inspect::Drain,
+        options: litek8s_doctor::inspect::Drain,
         /// Let the node hold virtual IPs again
         #[arg(long, conflicts_with = "dry_run")]
         undo: bool,
     },
     /// Show problems and risks of virtual IPs and gateways on all nodes
-    Doctor(litek8s_controllers::inspect::Doctor),
+    Doctor(litek8s_doctor::inspect::Doctor),
     /// Show the kernel changes that this machine's agent would make now
     #[cfg(target_os = "linux")]
     Diff(litek8s_node_agent::DiffOptions),
@@ -216,15 +216,15 @@ pub(crate) enum Vip {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Kubeconfig {
     #[command(flatten)]
-    Own(litek8s_kubeconfig::Command),
+    Own(litek8s_command::contexts::Command),
     #[command(flatten)]
-    OfOthers(litek8s_users::Command),
+    OfOthers(litek8s_cli::users::Command),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Policy {
     /// Show whether a connection is allowed, by which policy and rule, and over which path
-    Explain(litek8s_controllers::inspect::ExplainPolicy),
+    Explain(litek8s_doctor::inspect::ExplainPolicy),
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use litek8s_cli::Overrides;
+use litek8s_command::Overrides;
 
 /// Below these, `--kubeconfig` names the cluster to ask. Elsewhere it is a daemon's, or a file to write.
 const CLIENTS: &str = "backup certificate doctor migrate notify peer policy query restore revoke-machine secrets-encrypt server token tree ui vip volume";

@@ -27,9 +27,9 @@ use std::process::ExitCode;
 
 use cli::{Cli, Command, Kubeconfig, Policy, Server, Snapshot, Vip};
 use litek8s_cluster::{command, snapshot};
-use litek8s_controllers::inspect;
+use litek8s_command::output::{Format, indented};
 use litek8s_daemon::eprintln;
-use litek8s_daemon::output::{Format, indented};
+use litek8s_doctor::inspect;
 
 type Running = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
 

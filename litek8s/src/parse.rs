@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use litek8s_command::output::Output;
 use litek8s_daemon::eprintln;
-use litek8s_daemon::output::Output;
 
 use crate::cli::Cli;
 use crate::config::{self, Resolved};

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 use clap_complete::Shell;
-use litek8s_daemon::output::print;
+use litek8s_command::output::print;
 
 use crate::cli;
 

@@ -4,9 +4,9 @@ use anyhow::Context;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use litek8s_controllers::inspect::{self, Drain};
 use litek8s_crds::names::ANNOTATION_DRAIN;
 use litek8s_daemon::errln;
+use litek8s_doctor::inspect::{self, Drain};
 use serde_json::json;
 
 pub(crate) async fn run(options: Drain, undo: bool) -> anyhow::Result<()> {

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use litek8s_client::Client;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::Readiness;
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;

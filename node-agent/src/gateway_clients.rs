@@ -26,7 +26,7 @@ use futures::future::BoxFuture;
 use litek8s_client::Client;
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_dns::{Clients, DnsOptions, Forwarding};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -85,7 +85,6 @@ pub struct Options {
 
 /// The flags of the components that a node can do without.
 #[derive(Debug, Clone, clap::Args)]
-#[non_exhaustive]
 pub struct ComponentOptions {
     /// If the machine was off for longer than this, such as 72h, pods, Services and VIPs wait for a
     /// server instead of starting from the saved state [default: never]
@@ -113,7 +112,6 @@ pub struct ComponentOptions {
 /// What the agent may change on the machine besides its own links and tables.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "The machine (not with --in-cluster)")]
-#[non_exhaustive]
 pub struct HostOptions {
     /// Whether to add chains to the host's firewall that allow pod and Service traffic; false
     /// removes them. The installer sets it to true on new installations
@@ -167,7 +165,7 @@ fn saved_state_expiry(text: &str) -> Result<Duration, &'static str> {
 #[command(group(clap::ArgGroup::new("server").args(["join", "kubeconfig"])))]
 pub struct DiffOptions {
     /// The name of this machine's Node
-    #[arg(value_parser = litek8s_cli::name_of("Node"))]
+    #[arg(value_parser = litek8s_command::name_of("Node"))]
     pub node: String,
     /// The API server. By default, the server that this machine's agent uses, or else the one from
     /// KUBECONFIG, ~/.kube/config or the pod's ServiceAccount

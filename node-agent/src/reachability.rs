@@ -21,7 +21,7 @@ use futures::future::{BoxFuture, join};
 use litek8s_client::Client;
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::metrics::{GaugeFamily, Gauges};
-use litek8s_reachability::{PeerState, Reachability};
+use litek8s_protocol::reachability::{PeerState, Reachability};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -12,7 +12,7 @@ use litek8s_client::Client;
 use litek8s_client::diagnostics::{AgentStatus, Entry, Kind, SOCKET};
 use litek8s_daemon::backoff::retry;
 use litek8s_daemon::message::readable;
-use litek8s_reachability::{Peer, PeerState};
+use litek8s_protocol::reachability::{Peer, PeerState};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 use tokio::time::{sleep, timeout};
@@ -102,7 +102,7 @@ fn peer_entry(name: &str, peer: &Peer) -> Entry {
 
 /// An age and not a time, because a machine without its line may not know the time.
 fn age(since: Instant) -> String {
-    litek8s_daemon::output::describe_age(since.elapsed())
+    litek8s_command::output::describe_age(since.elapsed())
 }
 
 impl Component for StatusServer {

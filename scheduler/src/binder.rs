@@ -74,7 +74,7 @@ impl Binder {
             Object::Volume(volume) => self.apply_volume(name, volume.as_ref()),
             Object::Node(node) => self.apply_node(name, node.as_ref()),
             Object::Class(class) => {
-                self.has_seen_default_class |= *name == *litek8s_podspec::local_path::CLASS;
+                self.has_seen_default_class |= *name == *litek8s_protocol::local_path::CLASS;
                 replace(&mut self.storage.classes, name, class.as_ref());
                 self.queue_claims(|claim| claim.volume.is_none());
             }

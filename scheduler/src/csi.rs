@@ -11,7 +11,6 @@ use serde::de::DeserializeOwned;
 
 /// A kind of `storage.k8s.io` that the scheduler reads and never writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CsiKind {
     /// CSIDriver.
     Driver,

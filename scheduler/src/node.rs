@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use litek8s_podspec::local_path::inventory::{GENERATION_PREFIX, Inventory};
-use litek8s_podspec::{Labels, Resources, local_path};
+use litek8s_podspec::{Labels, Resources};
+use litek8s_protocol::local_path;
+use litek8s_protocol::local_path::inventory::{GENERATION_PREFIX, Inventory};
 
 use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
 use crate::{Key, Kind, Reference};

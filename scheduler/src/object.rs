@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use litek8s_podspec::Labels;
-use litek8s_podspec::local_path::config::Config;
+use litek8s_protocol::local_path::config::Config;
 use serde::Deserialize;
 use serde_json::from_slice;
 
@@ -199,7 +199,7 @@ impl Change {
         Self { key, object: Object::Unreadable(kind) }
     }
 
-    /// Like [`Change::parse`], for a ConfigMap of [`litek8s_podspec::local_path::config`].
+    /// Like [`Change::parse`], for a ConfigMap of [`litek8s_protocol::local_path::config`].
     pub fn local_path_config(key: Key, json: Option<&[u8]>) -> Self {
         let config = json.and_then(|json| from_slice(json).ok()).map(|map| Arc::new(Config::new(map)));
         Self { key, object: Object::LocalPathConfig(config) }

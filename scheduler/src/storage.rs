@@ -10,8 +10,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use litek8s_podspec::local_path::config::{self, Config};
-use litek8s_podspec::{self as podspec, Labels, local_path, quantity};
+use litek8s_podspec::{self as podspec, Labels, quantity};
+use litek8s_protocol::local_path;
+use litek8s_protocol::local_path::config::{self, Config};
 use serde_json::{Value, json};
 
 use crate::csi::Csi;

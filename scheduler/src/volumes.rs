@@ -97,7 +97,7 @@ impl<'a> VolumeFilter<'a> {
         match (&claim.volume, class) {
             (Some(name), _) => match storage.volumes.get(name.as_str()) {
                 Some(volume) if is_bound || volume.refers_to(claim) => {
-                    litek8s_podspec::local_path::transfer::refusal(name, &volume.annotations)
+                    litek8s_protocol::local_path::transfer::refusal(name, &volume.annotations)
                         .map_or(Ok(()), Err)?;
                     self.volumes.push(volume);
                 }

@@ -45,6 +45,8 @@ mod stateful_set;
 mod taint_eviction;
 
 pub mod amount;
+pub mod attach;
+pub mod backups;
 pub mod failover;
 pub mod quota;
 

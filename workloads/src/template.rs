@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
+use litek8s_protocol::failover::ANNOTATION_STAND_IN_FOR;
 use litek8s_store::Object;
 use serde_json::{Map, Value, json};
 

@@ -68,7 +68,6 @@ impl fmt::Display for ApiVips {
 /// What one server has observed of one address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Report {
     /// The VIP.
     pub address: IpAddr,
@@ -89,7 +88,6 @@ impl Report {
 
 /// A server's part in holding an address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum State {
     /// It has the address.
     Holder,

@@ -18,7 +18,6 @@ const SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// The body of a POST.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Change {
     /// Renews the servers' keys and certificates.
     Rotate,
@@ -38,7 +37,6 @@ pub enum Change {
 
 /// The answer to all requests of `litek8s certificate`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Whether a rotation of the CA has begun and is not finished.
     pub rotating: bool,
@@ -56,7 +54,6 @@ pub struct Report {
 
 /// One certificate.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Row {
     /// The kind of its holder.
     pub holder: Holder,
@@ -76,7 +73,6 @@ pub struct Row {
 /// Whose certificate it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Holder {
     /// A certificate authority.
     Ca,

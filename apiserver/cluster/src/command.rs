@@ -9,11 +9,11 @@ use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
 use kube::Client;
-use litek8s_cli::{NEW_KUBECONFIG, TlsFailure};
 use litek8s_client::transport::http1_client;
+use litek8s_command::output::Format;
+pub use litek8s_command::output::columns;
+use litek8s_command::{NEW_KUBECONFIG, TlsFailure};
 use litek8s_daemon::join_token::TokenSource;
-use litek8s_daemon::output::Format;
-pub use litek8s_daemon::output::columns;
 use litek8s_daemon::pki;
 use litek8s_daemon::servers::with_tls;
 use litek8s_daemon::{print, println};
@@ -32,7 +32,7 @@ const REFUSED: (Duration, Duration) = (Duration::from_secs(30), Duration::from_s
 #[command(group(clap::ArgGroup::new("proof").args(TokenSource::FLAGS).requires("server")))]
 pub struct Asking {
     /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", conflicts_with = "proof", help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", conflicts_with = "proof", help = litek8s_command::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// Connect to this server, with the token from a server's DIR/server-token if one is given, and
     /// otherwise with the kubeconfig's credentials.
@@ -149,13 +149,13 @@ impl Asking {
             }
             Some(server) => {
                 let cluster_url = config(server)?.cluster_url;
-                let found = litek8s_cli::config(self.kubeconfig.as_deref()).await;
+                let found = litek8s_command::config(self.kubeconfig.as_deref()).await;
                 let mut found =
                     found.context("without --token-file or --token, --server needs a kubeconfig")?;
                 found.cluster_url = cluster_url;
                 found
             }
-            None => litek8s_cli::config(self.kubeconfig.as_deref()).await?,
+            None => litek8s_command::config(self.kubeconfig.as_deref()).await?,
         };
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let request = request.header(http::header::CONTENT_TYPE, "application/json");

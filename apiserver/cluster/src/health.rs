@@ -11,7 +11,6 @@ const MAX_FAILURE: usize = 500;
 /// What a server reports of itself. The default is a server that is well.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Health {
     /// Whether the disk of its store is nearly full.
     #[serde(skip_serializing_if = "Not::not")]

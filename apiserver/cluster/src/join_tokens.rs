@@ -14,7 +14,6 @@ pub const ROTATE: &str = "rotate";
 /// The body of a request to create a token.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Creation {
     /// 0 for a token that never expires.
     pub ttl_seconds: u64,
@@ -24,7 +23,6 @@ pub struct Creation {
 
 /// The body of a request to rotate: which of the permanent tokens are replaced.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Rotation {
     /// The token for servers.
     pub server: bool,

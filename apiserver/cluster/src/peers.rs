@@ -58,7 +58,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where this member keeps its files and listens.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Local {
     /// The data directory. Without it, addresses are forgotten at a restart.
     pub(crate) data_dir: Option<PathBuf>,

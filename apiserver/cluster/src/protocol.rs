@@ -60,7 +60,6 @@ impl Candidate {
 
 /// The request of a witness that can no longer present its certificate in TLS. The answer has the new `certificate`.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WitnessRenewal {
     /// The expired certificate, in PEM.
     pub certificate: String,

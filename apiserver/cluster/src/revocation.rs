@@ -17,7 +17,6 @@ pub const PATH: &str = "/v1-litek8s/servers/:revocation";
 /// What the command asks for.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Request {
     /// The lost machines; none to ask about the last revocation.
     pub names: BTreeSet<String>,
@@ -34,7 +33,6 @@ pub struct Request {
 /// The answer to a [`Request`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Report {
     /// The planned, running or finished revocation.
     pub revocation: Revocation,

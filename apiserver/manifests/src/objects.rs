@@ -14,7 +14,6 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// An object of a manifest.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Object {
     /// Its `apiVersion` and `kind`.
     pub kind: GroupVersionKind,

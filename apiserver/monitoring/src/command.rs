@@ -10,8 +10,8 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use futures::future::BoxFuture;
+use litek8s_command::output::{Format, Output, print_json, print_styled, printable};
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{Format, Output, print_json, print_styled, printable};
 use litek8s_promql::parse_duration;
 
 use crate::collector::INTERVAL;
@@ -38,7 +38,7 @@ pub struct QueryCommand {
     /// The time to query, or the end of the range, as Unix time or RFC 3339; now by default
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
-    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(flatten)]
     output: Output,

@@ -29,7 +29,6 @@ const API_PATH: &str = "/prometheus/api/v1/";
 /// The flags of a server.
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "monitoring_options")]
-#[non_exhaustive]
 pub struct Options {
     /// Collect the metrics of all servers, nodes and pods, for `litek8s query`
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]

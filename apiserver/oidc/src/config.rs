@@ -12,7 +12,6 @@ const KIND: &str = "AuthenticationConfiguration";
 
 /// Why the settings cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// A file is unreadable or invalid.
     #[error("{}: {}", .0.display(), .1)]

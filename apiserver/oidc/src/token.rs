@@ -19,7 +19,6 @@ pub(crate) type Claims = serde_json::Map<String, Value>;
 
 /// Why a token that names a configured issuer is refused. No message contains the token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TokenError {
     /// A part of the token cannot be read.
     #[error("the token's {0} is missing or malformed")]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_backup::{Outcome, Progress, Status};
-use litek8s_backup_controller::{Cause, Report, Start};
 use litek8s_crds::backup::Job;
+use litek8s_protocol::backup::{Outcome, Progress, Status};
+use litek8s_workloads::backups::{Cause, Report, Start};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;

@@ -1,9 +1,9 @@
 //! The metrics of backups. The leader reads them from the store at each scrape; other servers have none.
 
 use jiff::Timestamp;
-use litek8s_backup_controller::Summary;
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use litek8s_raft::Replica;
+use litek8s_workloads::backups::Summary;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 

@@ -6,9 +6,11 @@ use std::time::Duration;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use litek8s_machinery::status::Status;
+use litek8s_protocol::watch::{
+    CATCH_UP_HEADER, HISTORY_HEADER, KEEPALIVE_HEADER, OMIT_MANAGED_FIELDS_HEADER,
+};
 use litek8s_raft::Replica;
 use litek8s_store::GroupResource;
-use litek8s_watch_protocol::{CATCH_UP_HEADER, HISTORY_HEADER, KEEPALIVE_HEADER, OMIT_MANAGED_FIELDS_HEADER};
 use tokio::time::Instant;
 
 use super::Call;

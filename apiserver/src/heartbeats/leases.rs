@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use litek8s_crds::names::{AGENT_LEASE_NAMESPACE, AGENT_LEASE_PREFIX};
 use litek8s_liveness::heartbeat::{self, StoredHeartbeat};
 use litek8s_machinery::object::metadata;
-use litek8s_podspec::fence::{ANNOTATION_CURRENT, ANNOTATION_RENEWAL, LEASE_NAMESPACE};
+use litek8s_protocol::fence::{ANNOTATION_CURRENT, ANNOTATION_RENEWAL, LEASE_NAMESPACE};
 use litek8s_store::{Command, GroupResource, Object, ObjectKey, Precondition, Revision, View};
 use serde::Deserialize;
 use serde_json::{Value, json};

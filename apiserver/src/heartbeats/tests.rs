@@ -2,7 +2,7 @@
 
 use litek8s_liveness::Timeouts;
 use litek8s_liveness::heartbeat::{ANNOTATION_STORED_AT, digest};
-use litek8s_podspec::fence::{ANNOTATION_CURRENT, ANNOTATION_RENEWAL};
+use litek8s_protocol::fence::{ANNOTATION_CURRENT, ANNOTATION_RENEWAL};
 use serde_json::Value;
 use tokio::sync::broadcast::Receiver;
 

@@ -1,12 +1,12 @@
-//! Runs the pure attach and detach controller of `litek8s_attach`, and makes its writes through the API's own verbs.
+//! Runs the pure attach and detach controller of `litek8s_workloads::attach`, and makes its writes through the API's own verbs.
 
 use std::sync::Arc;
 
 use futures::StreamExt;
-use litek8s_attach::{AttachDetach, AttachedVolume, Event, Item, Plan};
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::{EventKind, ObjectKey, View};
 use litek8s_workloads::Change;
+use litek8s_workloads::attach::{AttachDetach, AttachedVolume, Event, Item, Plan};
 use serde_json::{Value, json};
 
 use super::controller::{Context, Controller, Outcome, Work};

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use litek8s_podspec::fence::{
+use litek8s_podspec::is_terminal;
+use litek8s_protocol::fence::{
     self, ANNOTATION_CURRENT, ANNOTATION_RELEASED, ANNOTATION_RENEWAL, LEASE_NAMESPACE,
 };
-use litek8s_podspec::is_terminal;
 use litek8s_store::{GroupResource, Object, ObjectKey, Revision};
 use litek8s_workloads::Change;
 use serde_json::{Value, from_value};

@@ -8,7 +8,7 @@ use litek8s_cluster::membership::Wanted;
 use litek8s_cluster::passphrase::Passphrase;
 use litek8s_crds::backup::{PASSWORD_KEY, SECRET_NAMESPACE, SNAPSHOT_PASSPHRASE_KEY};
 use litek8s_daemon::pki;
-use litek8s_podspec::local_path;
+use litek8s_protocol::local_path;
 use litek8s_store::{GroupResource, Object, ObjectKey, View};
 use serde_json::Value;
 
@@ -109,7 +109,7 @@ fn has_type(secret: &Object, name: &str) -> bool {
 
 /// The Secret of the BackupConfig.
 pub(super) fn backup_secret(view: &View) -> Option<&Arc<Object>> {
-    let config = litek8s_backup_controller::read_config(view)?;
+    let config = litek8s_workloads::backups::read_config(view)?;
     view.get(&ObjectKey::new(secrets(), SECRET_NAMESPACE, &config.spec.secret_name))
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use litek8s_machinery::status::Status;
+use litek8s_protocol::watch::DELTA_EVENT;
 use litek8s_store::{Event, EventKind, Object, Revision};
-use litek8s_watch_protocol::DELTA_EVENT;
 use serde_json::json;
 
 use super::{NodeView, Shape};

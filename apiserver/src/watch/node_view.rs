@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::HeaderMap;
 use litek8s_machinery::status::Status;
+use litek8s_protocol::watch::{Delta, NODE_VIEW_HEADER, TrimmedNode};
 use litek8s_store::{GroupResource, Object};
-use litek8s_watch_protocol::{Delta, NODE_VIEW_HEADER, TrimmedNode};
 use serde_json::json;
 
 use crate::api::registry::Served;

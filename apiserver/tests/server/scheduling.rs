@@ -1,7 +1,7 @@
 //! The scheduler and the volume binder in a real server. The tests play the nodes.
 
 use http::{Method, StatusCode};
-use litek8s_podspec::local_path;
+use litek8s_protocol::local_path;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Running};

@@ -32,8 +32,8 @@ pub(crate) async fn merge(
         }
     }
     let (name, url) = (&survey.file.name, api::url(working.unwrap_or(&survey.addresses[api.index]), port));
-    let path = path.map_or_else(litek8s_kubeconfig::default_path, |path| Ok(path.to_owned()))?;
-    litek8s_kubeconfig::merge_text(&api.kubeconfig, &url, &path, name, select).with_context(|| {
+    let path = path.map_or_else(litek8s_command::contexts::default_path, |path| Ok(path.to_owned()))?;
+    litek8s_command::contexts::merge_text(&api.kubeconfig, &url, &path, name, select).with_context(|| {
         format!("failed to add the context {name}; `name` in the cluster file chooses another")
     })?;
     outln!("The context {name} in {} points at {url}.", path.display());

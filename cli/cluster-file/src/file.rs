@@ -187,7 +187,7 @@ impl Machine {
         if let Some(address) = &written.address {
             ensure!(written.role == Role::Server, "only a server has an `address`");
             ensure!(
-                address.parse::<IpAddr>().is_ok() || litek8s_cli::is_name(&address.to_lowercase()),
+                address.parse::<IpAddr>().is_ok() || litek8s_command::is_name(&address.to_lowercase()),
                 "address: expected an IP address or a DNS name, without a port"
             );
         }
@@ -298,7 +298,7 @@ fn is_label_part(text: &str) -> bool {
 fn is_label(key: &str, value: &str) -> bool {
     let (prefix, name) = key.split_once('/').map_or((None, key), |(prefix, name)| (Some(prefix), name));
     let is_short = |part: &str| part.len() <= 63 && is_label_part(part);
-    prefix.is_none_or(litek8s_cli::is_name) && is_short(name) && (value.is_empty() || is_short(value))
+    prefix.is_none_or(litek8s_command::is_name) && is_short(name) && (value.is_empty() || is_short(value))
 }
 
 /// ssh hands destinations to a shell for `ProxyJump` and `ProxyCommand`, and takes a leading dash for an option.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use litek8s_command::output::describe_size;
 use litek8s_daemon::outln;
-use litek8s_daemon::output::describe_size;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -37,7 +37,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use futures::future::LocalBoxFuture;
-use litek8s_storage::Consent;
+use litek8s_cli::Consent;
 use tokio_util::sync::CancellationToken;
 
 /// The arguments of `litek8s cluster`.

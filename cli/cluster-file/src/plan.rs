@@ -189,7 +189,7 @@ impl<'a> Situation<'a> {
     pub(crate) fn external_address(&self, install: &Install, facts: &Facts) -> Option<Ipv4Addr> {
         let (machine, text) = (&self.file.machines[install.machine], &self.addresses[install.machine]);
         let address: Ipv4Addr = text.parse().ok()?;
-        let is_public = litek8s_inspect::is_public(address.into());
+        let is_public = litek8s_doctor::inspect::is_public(address.into());
         let is_new = machine.role == Role::Server && !facts.services.contains_key(&Role::Server);
         let is_chosen =
             ["node-external-ip", "advertise-address"].iter().any(|key| machine.setting(key).is_some());

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use litek8s_cli::RecoveryFile;
 use litek8s_daemon::{outln, text};
-use litek8s_storage::RecoveryFile;
 use serde_json::json;
 
 use crate::api::{Api, BACKUP_CONFIG};

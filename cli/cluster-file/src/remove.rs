@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use http::Method;
+use litek8s_cli::Consent;
 use litek8s_daemon::{errln, outln};
-use litek8s_storage::Consent;
 use serde_json::{Value, json};
 
 use crate::api::{Api, BACKUP_CONFIG};
@@ -16,7 +16,7 @@ use crate::state::{self, State};
 use crate::survey::Survey;
 
 pub(crate) async fn run(path: &Path, name: &str, consent: Consent, kubeconfig: Option<&Path>) -> Result<()> {
-    ensure!(litek8s_cli::is_name(name), "{name:?} is not the name of a machine");
+    ensure!(litek8s_command::is_name(name), "{name:?} is not the name of a machine");
     let file = ClusterFile::read(path)?;
     let mut survey = Survey::new(&file).await?;
     let result = remove(&mut survey, name, consent, kubeconfig).await;

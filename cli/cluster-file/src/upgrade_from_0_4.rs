@@ -11,8 +11,8 @@ mod tests;
 use anyhow::{Context, Result};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Service;
+use litek8s_doctor::inspect::Snapshot;
 use litek8s_doctor::{Diagnosis, Finding, Mode};
-use litek8s_inspect::Snapshot;
 use serde_json::Value;
 
 use crate::api::Api;
@@ -77,7 +77,7 @@ pub(crate) async fn describe(
     if let Some(api) = api {
         diagnosis = Some(Diagnosis::read(api.client(), Mode::ReadOnly).await);
         services = or_unread(read_services(api).await.context("the Services"), &mut unread);
-        let predicted = litek8s_inspect::vip_explanation(api.client()).await;
+        let predicted = litek8s_doctor::inspect::vip_explanation(api.client()).await;
         vips = or_unread(predicted.context("the VIPs"), &mut unread);
     }
     let (cluster, empty) = (diagnosis.as_ref().and_then(Diagnosis::cluster), Snapshot::default());

@@ -189,7 +189,6 @@ impl fmt::Display for Layout {
 
 /// The value of `--topology`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Choice {
     /// [`Layout::lan`].
     Lan,

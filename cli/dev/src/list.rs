@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use litek8s_command::output::columns;
 use litek8s_daemon::errln;
-use litek8s_daemon::output::columns;
 use serde::{Deserialize, Serialize};
 
 use crate::container::Container;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, FromArgMatches, Subcommand, ValueEnum};
-use litek8s_daemon::output::Output;
+use litek8s_command::output::Output;
 use serde::{Deserialize, Serialize};
 
 pub use self::up::{Naming, Reach, Setup, UpOptions};
@@ -66,7 +66,6 @@ impl Args for Given {
 }
 
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Command {
     /// Start a cluster, or repair a running one
     Up(Box<UpOptions>),
@@ -333,14 +332,12 @@ pub enum Command {
 }
 
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum PodCommand {
     /// Run a command as a pod, and delete the pod when the command exits
     Run(PodOptions),
 }
 
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct PodOptions {
     #[command(flatten)]
     pub cluster: Cluster,
@@ -365,7 +362,6 @@ fn label(text: &str) -> Result<(String, String), String> {
 
 /// Two members, in homes or out of them.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct Between {
     /// server, server-2, …, node-1, …, home-1, …, outside
     #[arg(value_name = "MEMBER")]
@@ -387,7 +383,6 @@ impl Between {
 
 /// The directions of a line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
-#[non_exhaustive]
 pub enum Direction {
     /// What the member sends.
     Up,
@@ -399,7 +394,6 @@ pub enum Direction {
 }
 
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct Cluster {
     /// The cluster's name
     #[arg(long, default_value = crate::name::DEFAULT_NAME)]

@@ -113,7 +113,7 @@ impl Directory {
     pub(crate) fn forget(&self, name: &ClusterName) -> Result<()> {
         let Some(record) = self.load() else { return Ok(()) };
         if let Some(path) = &record.merged_into {
-            litek8s_kubeconfig::remove(path, &name.context())?;
+            litek8s_command::contexts::remove(path, &name.context())?;
         }
         // The user may have replaced the copy by something else.
         let ours = fs::read(self.kubeconfig()).ok();

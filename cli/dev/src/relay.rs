@@ -33,7 +33,6 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// A port of a Service, and the address at which it is published.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Published {
     /// `namespace/name`.
     pub service: String,
@@ -59,7 +58,6 @@ pub(crate) type Target = (String, u16);
 
 /// The credentials that `dev up` in the container prints as its last line.
 #[derive(Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Handover {
     pub(crate) kubeconfig: String,
     pub(crate) password: String,
@@ -74,7 +72,6 @@ impl Handover {
 
 /// How the user's machine reaches a cluster. `dev status` in the container shows this in place of its own addresses.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Forwarded {
     /// The API's URL.
     pub server: String,

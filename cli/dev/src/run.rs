@@ -13,7 +13,6 @@ use crate::{forwarder, list, load, up};
 
 /// Where a command line should run, as far as this crate can tell.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Place<'a> {
     /// It asks for a container for this cluster.
     Container(&'a ClusterName),

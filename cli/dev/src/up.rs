@@ -98,7 +98,7 @@ impl Up<'_> {
             record::write(copy, kubeconfig.as_bytes())?;
         }
         if self.options.merge_kubeconfig {
-            record.merged_into = Some(std::path::absolute(litek8s_kubeconfig::default_path()?)?);
+            record.merged_into = Some(std::path::absolute(litek8s_command::contexts::default_path()?)?);
         }
         let connection = Some(Connection { spec, password });
         let has_changed = std::mem::replace(&mut record.connection, connection) != record.connection;
@@ -110,7 +110,7 @@ impl Up<'_> {
         forwarder::start(name, &self.directory).await?;
         // A context that was merged earlier is renewed too, because the API's port may have changed.
         if let Some(path) = &record.merged_into {
-            litek8s_kubeconfig::merge(&self.directory.kubeconfig(), path, &name.context())?;
+            litek8s_command::contexts::merge(&self.directory.kubeconfig(), path, &name.context())?;
         }
         Ok(if self.options.merge_kubeconfig {
             format!("kubectl config use-context {}", name.context())

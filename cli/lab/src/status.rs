@@ -1,7 +1,7 @@
 //! The current state of a cluster: members, addresses, processes and the API.
 
 use anyhow::{Context, Result};
-use litek8s_daemon::output::columns;
+use litek8s_command::output::columns;
 use litek8s_dev::internal::{Forwarded, Published};
 use litek8s_kernel::Links;
 use serde::Serialize;

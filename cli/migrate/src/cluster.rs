@@ -45,7 +45,7 @@ pub(crate) async fn resources(client: &Client, api_version: &str) -> kube::Resul
 
 /// Each object in the first version that serves it. What cannot be listed is reported as not checked.
 pub(crate) async fn objects(kubeconfig: Option<&Path>, report: &mut Report) -> anyhow::Result<Vec<Object>> {
-    let mut config = litek8s_cli::config(kubeconfig).await?;
+    let mut config = litek8s_command::config(kubeconfig).await?;
     // An aggregated API that is down would be retried for minutes.
     (config.default_retry, config.read_timeout) = (false, Some(REQUEST_TIMEOUT));
     let source = format!("the cluster at {}", config.cluster_url);

@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use futures::future::BoxFuture;
-use litek8s_daemon::output::Output;
+use litek8s_command::output::Output;
 use tokio_util::sync::CancellationToken;
 
 use objects::Item;
@@ -100,7 +100,7 @@ impl Command {
 impl Check {
     async fn run(mut self, parser: Parser, interrupt: CancellationToken) -> anyhow::Result<()> {
         let mut report = Report::default();
-        let names_cluster = self.kubeconfig.is_some() || litek8s_cli::Overrides::get().context.is_some();
+        let names_cluster = self.kubeconfig.is_some() || litek8s_command::Overrides::get().context.is_some();
         let is_bare = self.filename.is_empty()
             && !names_cluster
             && self.k3s_config.is_none()
@@ -117,7 +117,7 @@ impl Check {
         if is_bare || names_cluster {
             let listing = cluster::objects(self.kubeconfig.as_deref(), &mut report);
             let listed = interrupt.run_until_cancelled(listing).await.context("interrupted")?;
-            match listed.map_err(litek8s_cli::advise) {
+            match listed.map_err(litek8s_command::advise) {
                 // An agent's machine has settings, and no kubeconfig.
                 Err(error) if is_bare && self.kubeconfig.is_none() && !report.sources.is_empty() => {
                     report.add(Finding::new(Verdict::Unchecked, "the cluster", format!("{error:#}")));

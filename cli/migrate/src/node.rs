@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, PodTemplateSpec};
 use kube::ResourceExt;
 use litek8s_codec::decode_value;
-use litek8s_podspec::local_path;
+use litek8s_protocol::local_path;
 use serde_json::Value;
 
 use crate::report::{Judgement, Verdict};
@@ -123,6 +123,6 @@ pub(crate) fn quoted(word: &str) -> String {
     if is_plain {
         word.to_owned()
     } else {
-        format!("'{}'", litek8s_daemon::output::printable(word).replace('\'', r"'\''"))
+        format!("'{}'", litek8s_command::output::printable(word).replace('\'', r"'\''"))
     }
 }

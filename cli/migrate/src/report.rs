@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::ensure;
-use litek8s_daemon::output::{indented, printable};
+use litek8s_command::output::{indented, printable};
 use serde::Serialize;
 
 /// With more findings than this, those of applications are summarised.
@@ -17,7 +17,6 @@ pub(crate) const NOT_RENDERED_PREFIX: &str = "it is not rendered: ";
 /// What a finding means for the move, the gravest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Verdict {
     /// It needs something that litek8s does not have.
     Blocked,

@@ -4,9 +4,9 @@ use anyhow::Result;
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use litek8s_backup::Task;
 use litek8s_crds::backup::{ANNOTATION_CHECK_REPORT, BackupConfig, BackupConfigStatus, NAME};
 use litek8s_daemon::{errln, outln};
+use litek8s_protocol::backup::Task;
 use serde_json::json;
 
 use crate::repository::damage;

@@ -12,11 +12,11 @@ use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt};
-use litek8s_backup::{Failure, Reason, Task};
 use litek8s_client::Selector;
 use litek8s_crds::backup::{BackupConfig, PASSWORD_KEY};
 use litek8s_daemon::{files, gitignore, outln};
-use litek8s_podspec::local_path::DIRECTORY;
+use litek8s_protocol::backup::{Failure, Reason, Task};
+use litek8s_protocol::local_path::DIRECTORY;
 
 use super::run::Run;
 use crate::repository::credentials::{self, Credentials};
@@ -35,7 +35,7 @@ pub(super) struct Init {
     repository: Option<String>,
     /// The node that has the directory, or that maintains a remote repository if no server is a node.
     /// Not needed if the cluster has one node
-    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
     node: Option<String>,
     /// The recovery file to write or update
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH)]

@@ -1,8 +1,8 @@
 //! `litek8s backup list`.
 
 use anyhow::{Context, Result};
-use litek8s_backup::Snapshot;
-use litek8s_daemon::output::{Output, columns, describe_size};
+use litek8s_command::output::{Output, columns, describe_size};
+use litek8s_protocol::backup::Snapshot;
 
 use super::run::warn_of_same_disk;
 use crate::bind::Claim;
@@ -28,7 +28,7 @@ impl List {
             if backups.is_empty() {
                 claim.require(&jobs.client).await.context("the repository has no backup with that name")?;
             }
-        } else if let Some(namespace) = litek8s_cli::Overrides::get().namespace {
+        } else if let Some(namespace) = litek8s_command::Overrides::get().namespace {
             backups.retain(|it| it.tags.claim.starts_with(&format!("{namespace}/")));
         }
         backups.sort_by(|a, b| a.tags.claim.cmp(&b.tags.claim));

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use kube::Client;
-use litek8s_daemon::output::Output;
+use litek8s_command::output::Output;
 
 use crate::bind::Claim;
 use crate::repository::catalog::Choice;
@@ -25,7 +25,7 @@ pub(super) struct Restore {
     #[arg(long, conflicts_with_all = ["claims", "other"])]
     missing: bool,
     /// With --missing, restore only the PVCs that were on this node
-    #[arg(long, value_name = "NODE", value_parser = litek8s_cli::name_of("Node"), conflicts_with = "claims")]
+    #[arg(long, value_name = "NODE", value_parser = litek8s_command::name_of("Node"), conflicts_with = "claims")]
     from: Option<String>,
     /// Restore into this PVC instead; it does not have to exist yet
     #[arg(long = "into", value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]

@@ -6,12 +6,12 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::name_some;
+use litek8s_command::output::{Format, Output, describe_size};
 use litek8s_crds::backup::{
     ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, NAME, READY, Task,
 };
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{Format, Output, describe_size};
+use litek8s_protocol::backup::name_some;
 use serde_json::json;
 use tokio::time::sleep;
 

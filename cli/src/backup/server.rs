@@ -5,12 +5,12 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use litek8s_backup::Repository;
-use litek8s_backup::repository::PASSWORD;
 use litek8s_cluster::passphrase::Passphrase;
 use litek8s_cluster::snapshot::lost::Lost;
 use litek8s_cluster::snapshot::{Destination, Source};
 use litek8s_daemon::{errln, print, text};
+use litek8s_protocol::backup::Repository;
+use litek8s_protocol::backup::repository::PASSWORD;
 
 use crate::repository::catalog::Choice;
 use crate::restore::cluster::repository::{self, Backups};

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::{Api, ResourceExt};
-use litek8s_backup::{Snapshot, Task, timeline};
+use litek8s_command::output::{describe_age, describe_size};
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{describe_age, describe_size};
+use litek8s_protocol::backup::{Snapshot, Task, timeline};
 
 use super::jobs::{self, Jobs};
 use super::time::parse_time;

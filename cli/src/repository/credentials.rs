@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Secret;
-use litek8s_backup::repository::{
+use litek8s_crds::backup::SNAPSHOT_PASSPHRASE_KEY;
+use litek8s_daemon::text;
+use litek8s_protocol::backup::repository::{
     CA, PASSWORD, REST_PASSWORD, REST_USERNAME, S3_KEY, S3_KEY_ID, S3_REGION, S3_TOKEN, SSH_KEY,
     SSH_KNOWN_HOSTS,
 };
-use litek8s_crds::backup::SNAPSHOT_PASSPHRASE_KEY;
-use litek8s_daemon::text;
 
 use super::recovery_file::Values;
 

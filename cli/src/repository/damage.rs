@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use litek8s_backup::files::Paths;
-use litek8s_backup::{Failure, Reason, Snapshot, Task};
 use litek8s_crds::backup::{ANNOTATION_DAMAGE_REPORT, BackupConfig, NAME};
 use litek8s_daemon::errln;
+use litek8s_protocol::backup::files::Paths;
+use litek8s_protocol::backup::{Failure, Reason, Snapshot, Task};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 

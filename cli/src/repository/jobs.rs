@@ -1,4 +1,4 @@
-//! Runs jobs on nodes ([`litek8s_backup`]), with the repository of the BackupConfig and its Secret.
+//! Runs jobs on nodes ([`litek8s_protocol::backup`]), with the repository of the BackupConfig and its Secret.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -7,13 +7,13 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Namespace, Node, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::files::Stored;
-use litek8s_backup::{JOBS_PATH, Job, Outcome, Repository, Status, Task, timeline};
 use litek8s_client::Selector;
 use litek8s_crds::backup::{BackupConfig, NAME, SECRET_NAMESPACE};
 use litek8s_daemon::errln;
-use litek8s_podspec::local_path::DIRECTORY;
-use litek8s_podspec::peer::{GRANT_PATH, Grant, Purpose, Ticket};
+use litek8s_protocol::backup::files::Stored;
+use litek8s_protocol::backup::{JOBS_PATH, Job, Outcome, Repository, Status, Task, timeline};
+use litek8s_protocol::local_path::DIRECTORY;
+use litek8s_protocol::peer::{GRANT_PATH, Grant, Purpose, Ticket};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::progress::{Meter, describe};

@@ -3,10 +3,10 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use litek8s_backup::Phase;
+use litek8s_command::output::{describe_size, printable};
 use litek8s_daemon::eprint;
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{describe_size, printable};
+use litek8s_protocol::backup::Phase;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use litek8s_backup::Repository;
 use litek8s_crds::backup::{PASSWORD_KEY, SNAPSHOT_PASSPHRASE_KEY};
 use litek8s_daemon::{errln, text, yaml};
+use litek8s_protocol::backup::Repository;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

@@ -22,7 +22,7 @@ pub(super) struct RestoreClaims {
     #[arg(long, conflicts_with_all = ["claims", "other"])]
     missing: bool,
     /// With --missing, restore only the PVCs that were on this node
-    #[arg(long, value_name = "NODE", value_parser = litek8s_cli::name_of("Node"), conflicts_with = "claims")]
+    #[arg(long, value_name = "NODE", value_parser = litek8s_command::name_of("Node"), conflicts_with = "claims")]
     from: Option<String>,
     /// Restore into this PVC instead; it does not have to exist yet
     #[arg(long = "into", value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]

@@ -5,9 +5,9 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::{Snapshot, timeline};
 use litek8s_crds::backup::{BackupConfig, NAME, SECRET_NAMESPACE};
 use litek8s_daemon::{errln, outln};
+use litek8s_protocol::backup::{Snapshot, timeline};
 use serde_json::json;
 
 use super::consent::Consent;

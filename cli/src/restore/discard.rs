@@ -1,8 +1,8 @@
 //! `litek8s restore discard`. A copy goes to the trash first, so only a second command erases it at once.
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_backup::{Task, copies};
 use litek8s_daemon::outln;
+use litek8s_protocol::backup::{Task, copies};
 
 use super::consent::Consent;
 use super::points::{Kind, Point};

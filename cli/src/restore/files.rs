@@ -7,9 +7,9 @@ mod merge;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_backup::files::{self, Action, Entry, Event, Kind, MAX_PATHS, Origin, Paths, Request};
-use litek8s_daemon::output::{Format, Output, describe_size, print_json};
+use litek8s_command::output::{Format, Output, describe_size, print_json};
 use litek8s_daemon::{eprint, errln, outln};
+use litek8s_protocol::backup::files::{self, Action, Entry, Event, Kind, MAX_PATHS, Origin, Paths, Request};
 
 use super::consent::Consent;
 use super::points::Point;

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use kube::Client;
+use litek8s_command::output::{Format, Output, columns, describe_size};
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{Format, Output, columns, describe_size};
 
 use super::points::Point;
 use super::sources::Sources;
@@ -30,7 +30,7 @@ impl List {
             let claim = claim.resolve(client).await?.to_string();
             points.retain(|it| it.claim == claim);
         } else if let Some(namespace) =
-            litek8s_cli::Overrides::get().namespace.filter(|_| !self.all_namespaces)
+            litek8s_command::Overrides::get().namespace.filter(|_| !self.all_namespaces)
         {
             points.retain(|it| it.claim.starts_with(&format!("{namespace}/")));
         }

@@ -5,12 +5,12 @@ use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::{Snapshot, copies};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_crds::backup::has_opted_out;
 use litek8s_daemon::{errln, outln};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::backup::{Snapshot, copies};
+use litek8s_protocol::local_path::transfer::Location;
 
 use super::consent::Consent;
 use super::plan::{Plan, Request};
@@ -128,7 +128,7 @@ async fn inventory(client: &Client) -> Result<Vec<Volume>> {
 
 /// Those of the namespace of `-n`, and of the node `from`.
 async fn find<'a>(client: &Client, all: &'a [Volume], from: Option<&str>) -> Result<Vec<Lost<'a>>> {
-    let namespace = litek8s_cli::Overrides::get().namespace;
+    let namespace = litek8s_command::Overrides::get().namespace;
     let mut lost = Vec::new();
     for volume in all {
         let Some(claim) = volume.claim.as_deref().and_then(|claim| Claim::parse(claim).ok()) else {

@@ -17,8 +17,8 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::Snapshot;
 use litek8s_daemon::{errln, outln};
+use litek8s_protocol::backup::Snapshot;
 use serde_json::json;
 
 use super::consent::Consent;
@@ -42,7 +42,7 @@ const SYSTEM_NAMESPACES: [&str; 2] = ["kube-system", "kube-node-lease"];
 #[derive(Debug, clap::Args)]
 pub(super) struct RestoreNamespace {
     /// The namespace, which may have been deleted
-    #[arg(value_parser = litek8s_cli::name_of("Namespace"))]
+    #[arg(value_parser = litek8s_command::name_of("Namespace"))]
     name: String,
     #[command(flatten)]
     when: When,
@@ -56,7 +56,7 @@ pub(super) struct RestoreNamespace {
 impl RestoreNamespace {
     pub(super) async fn run(self, client: &Client, running: Running) -> Result<()> {
         let namespace = self.name.as_str();
-        ensure!(litek8s_cli::is_name(namespace), "{namespace:?} is not the name of a namespace");
+        ensure!(litek8s_command::is_name(namespace), "{namespace:?} is not the name of a namespace");
         ensure!(
             !SYSTEM_NAMESPACES.contains(&namespace),
             "{namespace} holds the cluster's own records, so only `litek8s restore cluster` can restore it"

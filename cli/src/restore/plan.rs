@@ -4,8 +4,8 @@
 mod step;
 
 use anyhow::{Result, bail, ensure};
-use litek8s_backup::Snapshot;
 use litek8s_daemon::errln;
+use litek8s_protocol::backup::Snapshot;
 
 use super::lost;
 use super::points::{self, Kind, Point};

@@ -5,10 +5,10 @@ use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use litek8s_backup::Snapshot;
-use litek8s_backup::copies::{self, Directory};
-use litek8s_daemon::output::{describe_age, describe_size};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_command::output::{describe_age, describe_size};
+use litek8s_protocol::backup::Snapshot;
+use litek8s_protocol::backup::copies::{self, Directory};
+use litek8s_protocol::local_path::transfer::Location;
 use serde::Serialize;
 
 use crate::inventory::{Data, Volume};

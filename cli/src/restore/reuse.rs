@@ -4,10 +4,10 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Api, Client};
-use litek8s_backup::copies;
 use litek8s_daemon::errln;
-use litek8s_podspec::local_path::IMPORTED_PREFIX;
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::backup::copies;
+use litek8s_protocol::local_path::IMPORTED_PREFIX;
+use litek8s_protocol::local_path::transfer::Location;
 use serde_json::json;
 
 use super::plan::Request;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, anyhow, bail};
 use futures::future::join_all;
 use kube::{Api, Client};
-use litek8s_backup::Snapshot;
-use litek8s_backup::copies::{self, Directory};
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_crds::backup::{BackupConfig, NAME};
 use litek8s_daemon::errln;
+use litek8s_protocol::backup::Snapshot;
+use litek8s_protocol::backup::copies::{self, Directory};
 
 use super::points::{self, Kind, Point};
 use super::when::When;

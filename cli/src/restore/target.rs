@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Api, Client, ResourceExt};
-use litek8s_backup::copies::PARTIAL_SUFFIX;
-use litek8s_backup::files::Paths;
-use litek8s_backup::{Failure, Reason, Snapshot, Task};
 use litek8s_daemon::{eprint, errln};
-use litek8s_podspec::local_path::inventory::GENERATION;
-use litek8s_podspec::local_path::transfer::Location;
-use litek8s_podspec::local_path::{self, CREATED, IMPORTED_PREFIX};
+use litek8s_protocol::backup::copies::PARTIAL_SUFFIX;
+use litek8s_protocol::backup::files::Paths;
+use litek8s_protocol::backup::{Failure, Reason, Snapshot, Task};
+use litek8s_protocol::local_path::inventory::GENERATION;
+use litek8s_protocol::local_path::transfer::Location;
+use litek8s_protocol::local_path::{self, CREATED, IMPORTED_PREFIX};
 use serde_json::json;
 
 use super::plan::Request;
@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Placement {
     /// Restore to this node instead of the volume's node. With --missing, this applies only to
     /// volumes whose Node was deleted
-    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
     pub(super) node: Option<String>,
     /// The parent directory on that node; by default the volume's current one, or the one for new
     /// volumes
@@ -151,7 +151,7 @@ impl<'a> Target<'a> {
     /// Returns the files that are missing.
     async fn run_job(&self, jobs: &Jobs, reuse_partial: bool) -> Result<Paths> {
         let Self { claim, backup, volume, node, entry, partial_entry, generation, .. } = self;
-        let mut task = litek8s_backup::Restore::default();
+        let mut task = litek8s_protocol::backup::Restore::default();
         (task.snapshot, task.source) = (backup.id.clone(), backup.path());
         (task.volume, task.entry, task.generation) = (volume.clone(), entry.clone(), *generation);
         (task.bytes, task.inodes) = (backup.tags.bytes, backup.tags.inodes);

@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
 use litek8s_daemon::message::readable;
-use litek8s_podspec::local_path::transfer::{Progress, RECEIVE_PATH, SEND_PATH};
+use litek8s_protocol::local_path::transfer::{Progress, RECEIVE_PATH, SEND_PATH};
 
 use super::meter::Meter;
 use super::volume::Volume;

@@ -3,10 +3,10 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use litek8s_command::output::{describe_size, printable};
 use litek8s_daemon::errln;
-use litek8s_daemon::output::{describe_size, printable};
 use litek8s_daemon::{eprint, eprintln};
-use litek8s_podspec::local_path::transfer::{Progress, PullStatus, Step};
+use litek8s_protocol::local_path::transfer::{Progress, PullStatus, Step};
 
 /// Between two lines of progress, unless they go to a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_daemon::{errln, outln};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::local_path::transfer::Location;
 
 use super::pods;
 use super::volume::Volume;
@@ -21,7 +21,7 @@ pub(crate) struct Rebind {
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
     claim: Claim,
     /// The node that has the directory; by default the node with the volume's newest copy
-    #[arg(long, value_name = "NAME", value_parser = litek8s_cli::name_of("Node"))]
+    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
     node: Option<String>,
     /// The absolute path of a directory with the complete data; by default the volume's directory
     /// on that node

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client, ResourceExt};
 use litek8s_podspec::claim_name;
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::local_path::transfer::Location;
 
 use super::pods;
 pub(crate) use super::target::default_folder;
@@ -61,8 +61,8 @@ impl Bound {
     }
 
     /// The claim as a node's requests name it.
-    pub(crate) fn job_claim(&self) -> litek8s_backup::Claim {
-        let mut claim = litek8s_backup::Claim::default();
+    pub(crate) fn job_claim(&self) -> litek8s_protocol::backup::Claim {
+        let mut claim = litek8s_protocol::backup::Claim::default();
         (claim.claim, claim.volume) = (self.claim.to_string(), self.volume.name.clone());
         (claim.path, claim.generation) = (self.location().path.to_owned(), self.generation());
         claim

@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use litek8s_daemon::errln;
-use litek8s_podspec::local_path::transfer::{Location, RENEW_TIMEOUT, Step};
+use litek8s_protocol::local_path::transfer::{Location, RENEW_TIMEOUT, Step};
 use tokio::time::{sleep, timeout};
 
 use super::direct::{self, Direct, Failed};

@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::client::Body;
 use kube::{Api, Client, ResourceExt};
-use litek8s_podspec::local_path::config::{self, Config};
-use litek8s_podspec::local_path::{self, transfer};
+use litek8s_protocol::local_path::config::{self, Config};
+use litek8s_protocol::local_path::{self, transfer};
 
 use super::volume::Volume;
 use crate::agent;

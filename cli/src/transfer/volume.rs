@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_podspec::local_path::inventory::{GENERATION, Generation};
-use litek8s_podspec::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
-use litek8s_podspec::local_path::{self, CREATED, LINK, NODE};
+use litek8s_protocol::local_path::inventory::{GENERATION, Generation};
+use litek8s_protocol::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
+use litek8s_protocol::local_path::{self, CREATED, LINK, NODE};
 use serde_json::{Value, json};
 
 use crate::bind::Claim;

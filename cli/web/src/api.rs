@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kube::Client;
 use litek8s_daemon::servers::SERVERS_PATH;
+use litek8s_doctor::inspect::{NodeState, Scope, Snapshot, request};
 use litek8s_doctor::{Diagnosis, Mode, Report};
-use litek8s_inspect::{NodeState, Scope, Snapshot, request};
 use serde_json::Value;
 
 use crate::connect::Target;
@@ -141,14 +141,14 @@ impl Api {
     async fn placements(&self) -> Result<Bytes, Failure> {
         let (version, client) = (self.vips_version(), self.client.clone());
         let explain = async move {
-            json(&litek8s_inspect::vip_explanation(client).await.map_err(Failure::unavailable)?)
+            json(&litek8s_doctor::inspect::vip_explanation(client).await.map_err(Failure::unavailable)?)
         };
         self.placements.get(version, Box::pin(explain)).await
     }
 
     /// Those of the claim `NAMESPACE/NAME`, and why there may be more.
     async fn restore_points(&self, claim: &str) -> Result<Bytes, Failure> {
-        let listing = litek8s_storage::restore::list_points(self.client.clone());
+        let listing = litek8s_cli::restore::list_points(self.client.clone());
         let list = async move { listing.await.map(Arc::new).map_err(Failure::unavailable) };
         let all = self.restore_points.get(0, Box::pin(list)).await?;
         let own = all["points"].as_array().into_iter().flatten().filter(|point| point["claim"] == claim);
@@ -201,7 +201,7 @@ impl Query {
 
 fn log_path(query: &Query) -> Result<String, Failure> {
     let names = ["namespace", "pod", "container"].map(|parameter| query.get(parameter));
-    if let Some(bad) = names.iter().find(|name| !litek8s_cli::is_name(name)) {
+    if let Some(bad) = names.iter().find(|name| !litek8s_command::is_name(name)) {
         return Err(Failure::new(
             Cause::Invalid,
             format!("{bad:?} is not the name of a namespace, pod or container"),

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use kube::Client;
 use litek8s_client::transport;
-use litek8s_inspect::request;
+use litek8s_doctor::inspect::request;
 use serde::Serialize;
 
 use crate::Options;
@@ -22,11 +22,11 @@ pub(crate) struct Target {
 
 pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
     let (context, mut config) =
-        litek8s_cli::named_config(options.kubeconfig.as_deref(), options.context.as_deref()).await?;
+        litek8s_command::named_config(options.kubeconfig.as_deref(), options.context.as_deref()).await?;
     // The page repeats its requests itself, and shows a failure meanwhile.
     config.default_retry = false;
     let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-    ensure!(litek8s_cli::is_name(&namespace), "{namespace:?} is not the name of a namespace");
+    ensure!(litek8s_command::is_name(&namespace), "{namespace:?} is not the name of a namespace");
     let url = &config.cluster_url;
     let server = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
     let client = transport::command_client(config)?;
@@ -35,7 +35,7 @@ pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
         Err(failure) if failure.code == Some(403) => String::new(),
         Err(failure) => {
             let message = format!("failed to reach {server} of context {context:?}: {failure}");
-            return Err(litek8s_cli::failure(failure.code, message));
+            return Err(litek8s_command::failure(failure.code, message));
         }
     };
     Ok((client, Target { context, server, version, namespace }))

@@ -35,10 +35,9 @@ use guard::Secret;
 
 /// Flags of `litek8s ui`.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct Options {
     /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
     pub kubeconfig: Option<PathBuf>,
     /// The kubeconfig context to use; the current context by default
     #[arg(long, value_name = "NAME")]

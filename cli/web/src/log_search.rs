@@ -3,8 +3,8 @@
 use futures::StreamExt;
 use jiff::Timestamp;
 use kube::{Client, ResourceExt};
-use litek8s_inspect::objects::containers;
-use litek8s_inspect::{Snapshot, request};
+use litek8s_doctor::inspect::objects::containers;
+use litek8s_doctor::inspect::{Snapshot, request};
 use serde::Serialize;
 
 use crate::reply::{Cause, Failure};

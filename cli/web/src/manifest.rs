@@ -44,7 +44,7 @@ pub(crate) fn path(kind: &str, namespace: &str, name: &str) -> Result<String, Fa
     let known = KINDS.iter().find(|(known, ..)| *known == kind);
     let (_, api, plural) =
         known.ok_or_else(|| Failure::new(Cause::Invalid, format!("the page does not show a {kind}")))?;
-    if !litek8s_cli::is_name(name) || kind != "Node" && !litek8s_cli::is_name(namespace) {
+    if !litek8s_command::is_name(name) || kind != "Node" && !litek8s_command::is_name(namespace) {
         return Err(Failure::new(
             Cause::Invalid,
             format!("{namespace:?} and {name:?} do not name an object"),

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
-use litek8s_inspect::request;
+use litek8s_doctor::inspect::request;
 use serde::Serialize;
 
 pub(crate) const JSON: &str = "application/json";

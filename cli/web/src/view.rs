@@ -8,7 +8,7 @@ pub(crate) mod policy;
 mod vips;
 pub(crate) mod workloads;
 
-use litek8s_inspect::{
+use litek8s_doctor::inspect::{
     Access, DirectPath, MeshLink, Network, PublicPorts, Snapshot, direct_paths, mesh_links,
 };
 use serde::Serialize;
@@ -78,13 +78,13 @@ pub(crate) fn network(objects: &Snapshot) -> NetworkView {
 
 /// A complete listing of a JSON array.
 #[cfg(test)]
-fn listing<K: litek8s_client::Object>(objects: serde_json::Value) -> litek8s_inspect::Listed<K> {
+fn listing<K: litek8s_client::Object>(objects: serde_json::Value) -> litek8s_doctor::inspect::Listed<K> {
     serde_json::from_value::<Vec<K>>(objects).unwrap().into()
 }
 
 #[cfg(test)]
 mod tests {
-    use litek8s_inspect::{Update, request};
+    use litek8s_doctor::inspect::{Update, request};
     use serde_json::json;
 
     use super::*;

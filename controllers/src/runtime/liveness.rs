@@ -15,7 +15,6 @@ use litek8s_liveness::{AgentReport, Renewals, Timeouts};
 
 /// What is known about an agent from its Lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LeaseFact {
     /// Its node.
     pub node: String,

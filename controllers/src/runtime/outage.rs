@@ -10,7 +10,7 @@ use kube::ResourceExt;
 use litek8s_crds::names;
 use litek8s_liveness::Verdict;
 use litek8s_liveness::monitors::{self, Diagnosis, Failure};
-use litek8s_podspec::failover;
+use litek8s_protocol::failover;
 
 use super::liveness::LeaseFact;
 

@@ -45,7 +45,6 @@ pub use service::{EndpointFact, Terminating, Unnamed};
 
 /// Everything that a decision depends on. The order of the lists has no meaning.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Inputs {
     /// The time of the decision.
     pub(crate) now: Timestamp,

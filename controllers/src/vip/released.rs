@@ -156,7 +156,6 @@ impl AddressFact {
 
 /// What [`decide_with`] knows besides the [`Facts`]. The default knows nothing.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Details {
     /// The addresses of the servers' `--api-vip`.
     pub api_vips: BTreeSet<IpAddr>,

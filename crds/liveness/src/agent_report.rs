@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use litek8s_crds::attachment::{self, AttachmentReports};
 use litek8s_crds::v1::GatewayOnNode;
 use litek8s_crds::{BgpSession, Finding, Takeovers, names};
-use litek8s_podspec::failover;
+use litek8s_protocol::failover;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,7 +14,6 @@ use crate::report;
 
 /// The report of one agent. A field is `None` if the agent has not determined it yet, or is too old to report it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AgentReport {
     /// Whether the agent has configured its node as the API demands.
     pub is_ready: bool,
@@ -38,7 +37,6 @@ pub struct AgentReport {
 
 /// The result of an agent's ARP and NDP probes for the VIPs of other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MonitorReport {
     /// The nodes whose VIPs do not answer, including the absent nodes.
     pub unreachable: BTreeSet<String>,
@@ -48,7 +46,6 @@ pub struct MonitorReport {
 
 /// An agent's view of its peers in the mesh. A missing list is no evidence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PeerReport {
     /// The peers that its node does not reach, including the absent peers.
     pub unreachable: Option<BTreeSet<String>>,

@@ -19,7 +19,6 @@ const PREFIX: &str = "/v1-litek8s/kubelets/";
 
 /// One heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Heartbeat {
     /// The agent's node.
     pub node: Arc<str>,
@@ -62,7 +61,6 @@ impl Heartbeat {
 
 /// What a leader adds to a Lease when it stores a heartbeat there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredHeartbeat {
     /// The `renewTime` that the leader wrote. If the Lease has another one, the agent has written it since.
     pub renew_time: Option<String>,

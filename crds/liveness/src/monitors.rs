@@ -43,7 +43,6 @@ pub trait Monitor {
 
 /// What is wrong with a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Failure {
     /// Its agent is silent, but its VIPs may still answer.
     Silent,
@@ -56,7 +55,6 @@ pub enum Failure {
 /// The verdict on a node that is not healthy, with its evidence. It is displayed as a sentence about the node that
 /// says who reported what.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// What is wrong.
     pub failure: Failure,

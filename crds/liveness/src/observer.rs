@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use litek8s_podspec::failover::ANNOTATION_LAN_PEERS;
+use litek8s_protocol::failover::ANNOTATION_LAN_PEERS;
 
 use crate::heartbeat::ANNOTATION_STORED_AT;
 use crate::report::{AgentLease, Report, names};

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use litek8s_podspec::failover::{ANNOTATION_ABSENT_PEERS, ANNOTATION_UNREACHABLE_PEERS};
+use litek8s_protocol::failover::{ANNOTATION_ABSENT_PEERS, ANNOTATION_UNREACHABLE_PEERS};
 
 /// What is read of an agent's Lease. Its times are by the node's clock, and are only compared for equality. The default
 /// stands for a deleted Lease.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct AgentLease {
     /// `metadata.annotations`.
     pub annotations: BTreeMap<String, String>,

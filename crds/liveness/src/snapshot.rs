@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use litek8s_podspec::failover::ANNOTATION_LAN_PEERS;
+use litek8s_protocol::failover::ANNOTATION_LAN_PEERS;
 
 use crate::report::{Report, names};
 use crate::timeouts::Timeouts;
@@ -56,7 +56,6 @@ impl Agent {
 
 /// What the peers say of a node whose agent is silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Silence<'a> {
     /// This peer still reaches the machine.
     ReachedBy(&'a str),

@@ -1,11 +1,10 @@
 //! The server's verdict on a node, as its condition `litek8s.dev/Reachable` stores it. All controllers act on the stored
 //! verdict, so a new leader continues where the last one stopped.
 
-use litek8s_podspec::failover::{REASON_CUT_OFF, REASON_DEAD};
+use litek8s_protocol::failover::{REASON_CUT_OFF, REASON_DEAD};
 
 /// A node has no verdict until it is found dead or cut off for the first time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// It has renewed a Lease again.
     Reachable,

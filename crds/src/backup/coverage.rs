@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// Whether a claim, or the server, has a backup to restore from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum State {
     /// Its last backup is intact, as far as is known.
     BackedUp,
@@ -26,7 +25,6 @@ pub enum State {
 
 /// Why a claim is not backed up. `Display` gives the explanation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum NotCovered {
     /// It has opted out with [`ANNOTATION_BACKUP`](super::ANNOTATION_BACKUP).
     Excluded,
@@ -78,7 +76,6 @@ impl fmt::Display for NotCovered {
 /// A backup whose data has been read back from the repository, and was intact.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Verified {
     /// The ID of restic's snapshot. It may have expired since.
     pub snapshot: String,
@@ -99,7 +96,6 @@ impl Verified {
 /// *pass*.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Verification {
     /// The budget that is in force.
     pub bytes_per_day: u64,

@@ -11,7 +11,6 @@ use super::coverage::{NotCovered, State, Verification, Verified};
 /// What is backed up, what is running, and what has failed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupConfigStatus {
     /// The `metadata.generation` that this describes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,7 +108,6 @@ impl BackupConfigStatus {
 /// What is known about the damage of a repository.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Damage {
     /// When it was first found.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -136,7 +134,6 @@ impl Damage {
 /// One part of a run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Task {
     /// A claim's PersistentVolume.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -178,7 +175,6 @@ impl Task {
 /// A job of a node. Claims that are backed up together have the same one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Job {
     /// Its name on the node.
     pub id: String,
@@ -202,7 +198,6 @@ pub struct Job {
 /// A complete backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Backup {
     /// The ID of restic's snapshot.
     pub snapshot: String,
@@ -243,7 +238,6 @@ impl Backup {
 /// A failed attempt.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Failure {
     /// The cause, in CamelCase.
     pub reason: String,

@@ -61,7 +61,6 @@ use crate::{gateway_on_node, names, schema};
 )]
 #[serde(rename_all = "camelCase")]
 #[schemars(transform = client_rules)]
-#[non_exhaustive]
 pub struct VipGatewaySpec {
     /// The fields of every gateway.
     #[serde(flatten)]
@@ -79,7 +78,6 @@ pub struct VipGatewaySpec {
 /// The pods that use a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct GatewayClients {
     /// The namespaces of the client pods.
     #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 63)))]
@@ -153,7 +151,6 @@ impl GatewayClients {
 
 /// An entry of an agent's annotation [`ANNOTATION_GATEWAYS`](names::ANNOTATION_GATEWAYS).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GatewayOnNode {
     /// What is reported of every gateway.
     #[serde(flatten)]
@@ -176,7 +173,6 @@ impl From<gateway_on_node::GatewayOnNode> for GatewayOnNode {
 /// The clients of a gateway on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ClientsOnNode {
     /// The `metadata.generation` of the gateway that the report describes.
     pub generation: i64,

@@ -52,7 +52,6 @@ use crate::vip_network::{self, VipNetworkStatus};
 )]
 #[serde(rename_all = "camelCase")]
 #[schemars(transform = gateway_rules)]
-#[non_exhaustive]
 pub struct VipNetworkSpec {
     /// The fields of every network.
     #[serde(flatten)]
@@ -115,7 +114,6 @@ impl std::ops::Deref for VipNetworkSpec {
 /// How the VIPs of a network are advertised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BgpAdvertisement {
     /// `Holder`: only the VIP's node advertises it. `ReadyNodes`: so does every node with a ready endpoint, up to 64 in
     /// all, unless the Service uses the VIP for egress.
@@ -156,7 +154,6 @@ impl BgpAdvertisement {
 
 /// The nodes that advertise a VIP.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum AdvertiseFrom {
     /// The node of the VipAddress.
     #[default]
@@ -168,7 +165,6 @@ pub enum AdvertiseFrom {
 /// The router of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeGateway {
     /// The name of the Node.
     #[schemars(schema_with = "schema::name")]

@@ -12,7 +12,6 @@ use super::{Unreadable, by_node, read, text};
 
 /// A peer of a relay that is no node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExternalPeer {
     /// Its public key.
     pub key: String,
@@ -29,7 +28,6 @@ impl ExternalPeer {
 
 /// The annotation [`ANNOTATION_WIREGUARD_EXTERNAL_PEERS`](crate::names::ANNOTATION_WIREGUARD_EXTERNAL_PEERS).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExternalPeers {
     /// The peers, by the name of their MeshPeer.
     pub by_name: BTreeMap<String, ExternalPeer>,
@@ -56,7 +54,6 @@ impl FromStr for ExternalPeers {
 
 /// The annotation [`ANNOTATION_WIREGUARD_EXTERNAL_SESSIONS`](crate::names::ANNOTATION_WIREGUARD_EXTERNAL_SESSIONS).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExternalSessions {
     /// For the public key of each external peer in the relay's device: whether it has a session.
     pub by_key: BTreeMap<String, bool>,

@@ -19,7 +19,6 @@ use crate::names;
 /// How packets travel between two nodes that need no relay. The best kind comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum PathKind {
     /// Unencrypted, on a trusted LAN.
     Routed,
@@ -39,7 +38,6 @@ pub enum PathKind {
 /// Why two nodes on a trusted LAN use WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Unrouted {
     /// This node's firewall has dropped connections that arrived unencrypted.
     Firewall,
@@ -50,7 +48,6 @@ pub enum Unrouted {
 
 /// What a node reports about its direct path to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PathDetail {
     /// The kind of path.
     pub kind: PathKind,
@@ -72,7 +69,6 @@ impl PathDetail {
 
 /// A port that the node's router forwards to WireGuard on request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MappedPort {
     /// The router's external port.
     pub port: u16,
@@ -90,7 +86,6 @@ impl MappedPort {
 
 /// The whole annotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PathReport {
     /// The UDP port on which the node's WireGuard device listens.
     pub port: u16,

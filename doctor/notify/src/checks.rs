@@ -1,6 +1,6 @@
 //! Turns the problems that `litek8s doctor` finds into those of the status, whose texts are short and printable. Pure.
 
-use litek8s_daemon::output::printable;
+use litek8s_command::output::printable;
 use litek8s_doctor::Area;
 use litek8s_doctor::problems::Problems;
 

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, Client};
 use litek8s_client::transport;
-use litek8s_daemon::output::Output;
+use litek8s_command::output::Output;
 use serde_json::{Value, json};
 
 use crate::object::{NAME, Notification, Spec};
@@ -24,7 +24,7 @@ const ATTEMPTS: usize = 10;
 /// The arguments of `litek8s notify`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_cli::KUBECONFIG_HELP)]
+    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
     action: Action,
@@ -54,7 +54,8 @@ impl Command {
     /// When a request or the input is refused, or a receiver does not accept the test message.
     pub fn run(self) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let client = transport::command_client(litek8s_cli::config(self.kubeconfig.as_deref()).await?)?;
+            let client =
+                transport::command_client(litek8s_command::config(self.kubeconfig.as_deref()).await?)?;
             let finished = match self.action {
                 Action::Add(add) => add.run(&client).await,
                 Action::Remove(remove) => remove.run(&client).await,
@@ -63,7 +64,7 @@ impl Command {
                 Action::Silence(add) => add.run(&client).await,
                 Action::Unsilence(remove) => remove.run(&client).await,
             };
-            finished.map_err(litek8s_cli::advise)
+            finished.map_err(litek8s_command::advise)
         })
     }
 }

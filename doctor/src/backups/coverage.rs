@@ -1,7 +1,7 @@
 //! Backups that succeed, and still protect less than their owner may think. Pure.
 
+use crate::inspect::objects::title;
 use litek8s_crds::backup::{ANNOTATION_BACKUP, BackupConfig, BackupConfigStatus, Keep};
-use litek8s_inspect::objects::title;
 
 use super::warning;
 use crate::Finding;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::inspect::objects::{ports, title};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{ports, title};
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::pod_addresses;
 

@@ -46,7 +46,7 @@ pub(super) fn mentions<'a>(key: &'a str, text: &'a str) -> Vec<Mention<'a>> {
         let after = text[start + host.len()..].trim_start_matches('.');
         let is_keyed = takes_host(std::mem::replace(&mut previous, host));
         let is_variable = before.ends_with(['$', '{', '(']) || after.starts_with(['$', '{', '%']);
-        let is_name = litek8s_cli::is_name(host) && host.starts_with(|c: char| c.is_ascii_lowercase());
+        let is_name = litek8s_command::is_name(host) && host.starts_with(|c: char| c.is_ascii_lowercase());
         // What stands before an `@` is a user or a password.
         let mut rest =
             after.chars().take(512).take_while(|c| !c.is_whitespace() && !matches!(c, '"' | '\'' | ','));

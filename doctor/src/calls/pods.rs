@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use crate::inspect::objects::{controller, is_pod_ready, title};
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{controller, is_pod_ready, title};
 use litek8s_policy_compiler::pod_addresses;
 
 use super::{hosts, settings};

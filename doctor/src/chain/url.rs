@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use crate::inspect::objects::{ports, title};
 use anyhow::{Context, ensure};
 use http::Uri;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressServiceBackend};
 use litek8s_crds::policy::{Port, Protocol};
-use litek8s_inspect::objects::{ports, title};
 
 use super::require;
 use crate::{Snapshot, services};

@@ -1,11 +1,11 @@
 //! Why the PersistentVolumes that exist do not fit a claim for which none is provisioned, and which one has the data of a
 //! deleted claim. Pure.
 
+use crate::inspect::objects::title;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod};
 use kube::ResourceExt;
-use litek8s_inspect::objects::title;
-use litek8s_podspec::local_path::inventory::Generation;
 use litek8s_podspec::{claim_name, matches_labels, quantity};
+use litek8s_protocol::local_path::inventory::Generation;
 
 use crate::{Area, Finding, Severity, Snapshot};
 
@@ -127,7 +127,7 @@ fn restore_steps(name: &str, volume: &PersistentVolume, spec: &PersistentVolumeS
         Some(stored) => {
             let claim = spec.claim_ref.clone().unwrap_or_default();
             let claim = [claim.namespace, claim.name].map(Option::unwrap_or_default).join("/");
-            let id = litek8s_backup::copies::id(stored.location());
+            let id = litek8s_protocol::backup::copies::id(stored.location());
             let choice = if name == PLACEHOLDER { "ID` with its ID from `litek8s restore list" } else { &id };
             format!("run `litek8s restore claim {claim} --point {choice}`, and only then recreate the PVC")
         }
@@ -172,7 +172,7 @@ fn mismatch(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use litek8s_podspec::local_path::NODE;
+    use litek8s_protocol::local_path::NODE;
     use serde_json::{from_value, json};
 
     use super::*;

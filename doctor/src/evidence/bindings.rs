@@ -1,7 +1,7 @@
 //! Lists the RoleBindings and ClusterRoleBindings, and which ServiceAccounts they name. It reads no role.
 
+use crate::inspect::request;
 use kube::Client;
-use litek8s_inspect::request;
 use serde_json::Value;
 
 use super::TIMEOUT;

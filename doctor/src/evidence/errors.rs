@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::inspect::objects::{container_statuses, controller, is_pod_ready, title};
+use crate::inspect::request;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ContainerStatus;
 use kube::Client;
-use litek8s_inspect::objects::{container_statuses, controller, is_pod_ready, title};
-use litek8s_inspect::request;
 
 use super::logs::{LIMITS, MAX_LOGS, last_lines};
 use super::{TIMEOUT, collect};
@@ -48,7 +48,7 @@ pub(crate) async fn read(
             let Some(seconds) = window(container, cluster.now) else { continue };
             let log = Log::of(pod, &container.name);
             let is_named =
-                [&log.namespace, &log.pod, &log.container].iter().all(|name| litek8s_cli::is_name(name));
+                [&log.namespace, &log.pod, &log.container].iter().all(|name| litek8s_command::is_name(name));
             if !is_named || requests.len() >= MAX_LOGS {
                 continue;
             }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{container_statuses, containers, controller, is_pod_ready, title};
+use crate::inspect::request;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Client, ResourceExt};
 use litek8s_crds::{Probe, ProbeKind};
-use litek8s_inspect::objects::{container_statuses, containers, controller, is_pod_ready, title};
-use litek8s_inspect::request;
 use litek8s_podspec::facts::{PARAMETER, PodFacts};
 use litek8s_policy_compiler::pod_addresses;
 

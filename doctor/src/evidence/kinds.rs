@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use crate::inspect::request::{self, Failure};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kube::Client;
 use kube::api::ObjectMeta;
-use litek8s_inspect::request::{self, Failure};
 use serde_json::Value;
 
 use super::collect;
@@ -159,7 +159,7 @@ async fn list(client: &Client, resource: &Resource, namespace: Option<&str>) -> 
     let everywhere = request::json::<Value>(client, &path("")).await;
     let is_forbidden = everywhere.as_ref().is_err_and(Failure::is_forbidden);
     match namespace {
-        Some(name) if is_forbidden && *is_namespaced && litek8s_cli::is_name(name) => {
+        Some(name) if is_forbidden && *is_namespaced && litek8s_command::is_name(name) => {
             request::json(client, &path(&format!("namespaces/{name}/"))).await
         }
         _ => everywhere,
@@ -175,7 +175,10 @@ async fn discover(client: &Client) -> (Vec<Resource>, Vec<String>) {
     for group in items(&groups["groups"]) {
         let version = group["preferredVersion"]["groupVersion"].as_str().unwrap_or_default().to_owned();
         let Some((name, number)) = version.split_once('/') else { continue };
-        if !SKIPPED_GROUPS.contains(&name) && litek8s_cli::is_name(name) && litek8s_cli::is_name(number) {
+        if !SKIPPED_GROUPS.contains(&name)
+            && litek8s_command::is_name(name)
+            && litek8s_command::is_name(number)
+        {
             unread.push(version.clone());
             requests.push(Box::pin(async move {
                 let answer = request::json::<Value>(client, &format!("/apis/{version}")).await;
@@ -198,7 +201,7 @@ async fn discover(client: &Client) -> (Vec<Resource>, Vec<String>) {
 fn wanted(group_version: &str, discovery: &Value) -> Vec<Resource> {
     let all = items(&discovery["resources"]);
     let resource = |entry: &Value| {
-        let plural = entry["name"].as_str().filter(|name| litek8s_cli::is_name(name))?;
+        let plural = entry["name"].as_str().filter(|name| litek8s_command::is_name(name))?;
         let status = format!("{plural}/status");
         let is_wanted =
             plural.ends_with("webhookconfigurations") || all.iter().any(|one| one["name"] == status);

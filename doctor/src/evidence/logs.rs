@@ -1,8 +1,8 @@
 //! Quotes the last lines of the programs that fail. A log that the user may not read, or that comes late, is left out.
 
+use crate::inspect::request;
 use futures::future::BoxFuture;
 use kube::Client;
-use litek8s_inspect::request;
 
 use super::errors::is_error;
 use super::{TIMEOUT, collect};
@@ -23,7 +23,9 @@ pub(crate) async fn quote(client: &Client, report: &mut Report) {
     let mut requests: Vec<BoxFuture<'_, _>> = Vec::new();
     for (object, log) in &report.logs {
         let names = [&log.namespace, &log.pod, &log.container];
-        if !log.is_replica && requests.len() < MAX_LOGS && names.iter().all(|name| litek8s_cli::is_name(name))
+        if !log.is_replica
+            && requests.len() < MAX_LOGS
+            && names.iter().all(|name| litek8s_command::is_name(name))
         {
             let path = format!(
                 "/api/v1/namespaces/{}/pods/{}/log?container={}&previous={}&{LIMITS}",

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{is_pod_ready, title};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, Service};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{is_pod_ready, title};
 
 use super::class_name;
 use crate::Snapshot;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
+use crate::inspect::objects::{controller, service_of, title};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::ResourceExt;
 use litek8s_crds::policy::{Port, Protocol};
-use litek8s_inspect::objects::{controller, service_of, title};
 use litek8s_podspec::is_terminal;
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::{Cluster, pod_addresses};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::inspect::request::{self, Failure};
+use crate::inspect::{NodeStates, Scope, Snapshot};
 use futures::StreamExt;
 use kube::{Client, ResourceExt};
 use litek8s_crds::{PROBES_PATH, Probe};
-use litek8s_inspect::request::{self, Failure};
-use litek8s_inspect::{NodeStates, Scope, Snapshot};
 use tokio::sync::watch;
 
 use crate::nodes::disk_failure;

@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::inspect::Listed;
+use crate::inspect::objects::ports;
 use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use litek8s_crds::{ProbeFailure, VipAddress, VipService};
-use litek8s_inspect::Listed;
-use litek8s_inspect::objects::ports;
 use tokio::net::TcpStream;
 
 use crate::{Area, Finding, Report, Severity, Snapshot};

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::objects::{controller, key, ports, title};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
-use litek8s_inspect::objects::{controller, key, ports, title};
 use litek8s_policy_compiler::pod_addresses;
 
 use super::Answer;

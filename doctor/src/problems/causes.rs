@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::objects::{container_statuses, is_pod_ready, node_condition, title};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use litek8s_inspect::objects::{container_statuses, is_pod_ready, node_condition, title};
 use litek8s_podspec::matches_node;
 
 use super::keys::{parts, pod, workload};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::inspect::objects::title;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use litek8s_inspect::objects::title;
 
 use crate::evidence::Kinds;
 use crate::{Area, Finding, Snapshot, workloads};

@@ -1,7 +1,7 @@
 //! The keys and causes of problems, for clusters that are given as objects.
 
-use litek8s_inspect::request::Failure;
-use litek8s_inspect::{Listed, NodeStates};
+use crate::inspect::request::Failure;
+use crate::inspect::{Listed, NodeStates};
 use serde_json::{Value, json};
 
 use super::*;
@@ -142,7 +142,7 @@ fn a_dead_machine_is_one_problem_with_its_server_its_pods_and_its_backups() {
     servers(&mut cluster, &[("a", "voter", false), ("b", "leader", true), ("c", "witness", true)]);
     let silent = ["Ready", "Unknown", "R"];
     let dead =
-        [litek8s_podspec::failover::CONDITION_REACHABLE, "False", litek8s_podspec::failover::REASON_DEAD];
+        [litek8s_protocol::failover::CONDITION_REACHABLE, "False", litek8s_protocol::failover::REASON_DEAD];
     for (conditions, reason) in [(&[silent][..], "NotReady"), (&[silent, dead], "NodeDead")] {
         fail_node(&mut cluster, conditions);
         let problems = problems_of(&cluster);

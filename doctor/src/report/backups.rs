@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::inspect::{LastBackup, printable};
 use jiff::Timestamp;
 use litek8s_crds::backup::{NotCovered, Task};
-use litek8s_inspect::{LastBackup, printable};
 use serde::Serialize;
 
 /// The most claims that are printed.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use litek8s_inspect::printable;
+use crate::inspect::printable;
 use serde::Serialize;
 
 use super::doubt;

@@ -1,6 +1,6 @@
 //! The reasons that are less certain than a fault, and their order in a chain.
 
-use litek8s_inspect::Finding;
+use crate::inspect::Finding;
 
 pub(crate) const CONTAINER_STILL_RUNS: &str = "ContainerStillRuns";
 pub(crate) const UNKNOWN_SERVICE_NAME: &str = "UnknownServiceName";

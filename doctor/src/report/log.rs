@@ -1,8 +1,8 @@
 //! The log of a program that fails, where no status says why. Pure.
 
+use crate::inspect::objects::container_statuses;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
-use litek8s_inspect::objects::container_statuses;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Log {

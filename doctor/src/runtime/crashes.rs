@@ -1,9 +1,9 @@
 //! Why a container does not start, or keeps ending. Pure.
 
+use crate::inspect::Quotation;
+use crate::inspect::objects::{container_problem, containers};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
-use litek8s_inspect::Quotation;
-use litek8s_inspect::objects::{container_problem, containers};
 
 use super::mounts::mount_of;
 use super::pods::{GRACE, finding, read_log};

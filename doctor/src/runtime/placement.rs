@@ -1,12 +1,12 @@
 //! Why no node takes a pod. The scheduler names only the first obstacle of each node, so the objects are asked first.
 //! Pure.
 
+use crate::inspect::objects::containers;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, PodSpec, Taint};
 use kube::ResourceExt;
-use litek8s_inspect::objects::containers;
-use litek8s_podspec::local_path::inventory::Generation;
-use litek8s_podspec::local_path::transfer;
 use litek8s_podspec::{claim_name, matches_labels, matches_node, matches_node_selector, untolerated};
+use litek8s_protocol::local_path::inventory::Generation;
+use litek8s_protocol::local_path::transfer;
 
 use crate::events::fix_for;
 use crate::{Snapshot, claims};

@@ -1,11 +1,11 @@
 //! Why one pod does not run or is not ready, in the order of its life: node, volumes, image, process, probes. Pure.
 
+use crate::inspect::objects::{
+    container_problem, container_statuses, controller, pod_condition, pod_state, title,
+};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{
-    container_problem, container_statuses, controller, pod_condition, pod_state, title,
-};
 
 use super::crashes::keeps_ending;
 use super::waiting::not_ready;

@@ -1,7 +1,7 @@
 //! Why a container's program cannot be executed, by what its node has found in the image and the mounts. Pure.
 
+use crate::inspect::objects::containers;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use litek8s_inspect::objects::containers;
 use litek8s_podspec::facts::{ContainerFacts, StartFault};
 use litek8s_podspec::{MEMORY, container_limits};
 

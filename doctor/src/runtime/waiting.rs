@@ -1,9 +1,9 @@
 //! What a pod waits for that is not ready although none of its containers has failed. Pure.
 
+use crate::inspect::Quotation;
+use crate::inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
-use litek8s_inspect::Quotation;
-use litek8s_inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition};
 
 use super::crashes::spec_of;
 use super::failed_probes;

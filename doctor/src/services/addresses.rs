@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{key, ports, title};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use litek8s_crds::{Port, names};
-use litek8s_inspect::objects::{key, ports, title};
 
 use super::finding;
 use crate::{Finding, Severity, Snapshot};

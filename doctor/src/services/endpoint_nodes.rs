@@ -1,7 +1,7 @@
 //! Hand-written endpoints that name a Node which does not exist. Pure.
 
+use crate::inspect::objects::{is_endpoint_ready, service_of};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{is_endpoint_ready, service_of};
 
 use crate::{Area, Finding, Severity, Snapshot};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use litek8s_inspect::objects::{is_endpoint_ready, key, ports, service_of};
+use crate::inspect::objects::{is_endpoint_ready, key, ports, service_of};
 
 use super::{finding, has_cluster_ip};
 use crate::{Finding, Severity, Snapshot};

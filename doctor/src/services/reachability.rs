@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::inspect::NodeState;
+use crate::inspect::objects::{is_endpoint_ready, key, service_of};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::Endpoint;
-use litek8s_inspect::NodeState;
-use litek8s_inspect::objects::{is_endpoint_ready, key, service_of};
 
 use super::selected;
 use crate::{Area, Finding, Severity, Snapshot, stranded};
@@ -60,7 +60,7 @@ fn finding(cluster: &Snapshot, service: &str, endpoints: &[&Endpoint], pods: &[&
 
 #[cfg(test)]
 mod tests {
-    use litek8s_podspec::failover::CONDITION_REACHABLE;
+    use litek8s_protocol::failover::CONDITION_REACHABLE;
     use serde_json::{from_value, json};
 
     use super::*;

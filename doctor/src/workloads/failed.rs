@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::inspect::objects::{container_statuses, pod_state, title};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use litek8s_inspect::objects::{container_statuses, pod_state, title};
 
 use super::{Workload, cron_job, job_condition, warning};
 use crate::events::fix_for;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::inspect::objects::{is_pod_ready, title};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use kube::ResourceExt;
-use litek8s_inspect::objects::{is_pod_ready, title};
 
 use super::{Workload, warning};
 use crate::events::excerpt;

@@ -79,7 +79,7 @@ impl Client {
     }
 
     /// Subscribes to all Nodes. That costs much less than [`Self::watch`], because the Nodes of others lack what
-    /// [`TrimmedNode`](litek8s_watch_protocol::TrimmedNode) leaves out, such as their routes, resources and heartbeats.
+    /// [`TrimmedNode`](litek8s_protocol::watch::TrimmedNode) leaves out, such as their routes, resources and heartbeats.
     /// Their `resourceVersion` is not valid, so they cannot be written back.
     pub fn nodes(&self) -> Subscription<Node> {
         self.watch(Selector::node_view(self.node_name()))

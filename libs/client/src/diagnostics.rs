@@ -13,7 +13,6 @@ pub const LOCK_SOCKET: &str = "\0litek8s-agent";
 
 /// What one agent knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AgentStatus {
     /// The name of its node.
     pub node: String,
@@ -32,7 +31,6 @@ impl AgentStatus {
 /// What an [`Entry`] is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Kind {
     /// The API server in use.
     Server,
@@ -62,7 +60,6 @@ pub enum Kind {
 /// Whether the subject of an [`Entry`] does its job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum State {
     /// It does, be it from saved state.
     Ok,
@@ -75,7 +72,6 @@ pub enum State {
 
 /// The state of one thing on the node. It never holds a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Entry {
     /// What it is.
     pub kind: Kind,

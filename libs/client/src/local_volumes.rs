@@ -13,7 +13,6 @@ pub const UNMEASURED_PATH: &str = "volumes/unmeasured";
 /// The directory of one volume.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Directory {
     /// The name of its PersistentVolume, which may not exist.
     pub volume: String,

@@ -54,7 +54,6 @@ pub(crate) fn check_expiry(context: &str, config: &Config, now: SystemTime) -> R
 
 /// Why TLS has failed with a server that does answer. Its text says what to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TlsFailure {
     /// By the server's clock, the client's certificate has expired or is not valid yet.
     ClientExpired,

@@ -22,7 +22,6 @@ static OVERRIDES: OnceLock<Overrides> = OnceLock::new();
 /// `--context` and `--namespace`. Like `KUBECONFIG` they hold for the whole process, so no part of a command can ask
 /// another cluster than the rest.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Overrides {
     /// Instead of the current context.
     pub context: Option<String>,

@@ -9,7 +9,6 @@ const OVERFLOW_ID: u32 = 65_534;
 
 /// A user namespace other than the host's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UserNamespace {
     /// The user IDs that exist in it.
     pub users: Ids,

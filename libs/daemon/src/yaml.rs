@@ -7,7 +7,6 @@ use serde_saphyr::UserMessageFormatter;
 
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum YamlError {
     /// A line has a character that looks like another one.
     #[error("line {line} {problem}")]

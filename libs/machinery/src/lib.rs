@@ -19,7 +19,7 @@ pub mod json;
 pub mod jsonpath;
 pub mod pattern;
 pub mod protobuf;
-pub use litek8s_quantity as quantity;
+pub use litek8s_reconcile::quantity;
 pub mod validate;
 pub mod warn;
 

@@ -16,7 +16,6 @@ pub const AGENT_PATH: &str = "podFacts";
 /// The facts about a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct PodFacts {
     /// The TCP addresses on which the pod listens. `None` if no container runs, or the pod uses the host's network.
     pub listeners: Option<Vec<SocketAddr>>,
@@ -29,7 +28,6 @@ pub struct PodFacts {
 /// The facts about the latest run of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ContainerFacts {
     /// The first word of its command, without variables expanded. Empty if the agent has not seen the container start.
     pub program: String,
@@ -46,7 +44,6 @@ pub struct ContainerFacts {
 /// Why a container cannot start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum StartFault {
     /// The program is in neither the image nor a volume.
     Missing,

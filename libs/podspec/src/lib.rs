@@ -5,10 +5,6 @@
 
 mod affinity;
 pub mod facts;
-pub mod failover;
-pub mod fence;
-pub mod local_path;
-pub mod peer;
 mod pod;
 mod ports;
 mod qos;

@@ -16,9 +16,9 @@ pub fn units(quantity: &Quantity) -> i64 {
 }
 
 fn scaled(text: &str, nanos_per_step: u128) -> i64 {
-    let magnitude = match litek8s_quantity::nanos(text) {
+    let magnitude = match litek8s_reconcile::quantity::nanos(text) {
         Some(nanos) => i64::try_from(nanos.unsigned_abs().div_ceil(nanos_per_step)).unwrap_or(i64::MAX),
-        None if litek8s_quantity::is_quantity(text) => i64::MAX,
+        None if litek8s_reconcile::quantity::is_quantity(text) => i64::MAX,
         None => 0,
     };
     if text.starts_with('-') { -magnitude } else { magnitude }

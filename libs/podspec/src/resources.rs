@@ -51,7 +51,7 @@ impl Resources {
                 _ if bytes && amount % 1024 == 0 => format!("{}Ki", amount / 1024),
                 _ => amount.to_string(),
             };
-            Quantity(litek8s_quantity::canonical(&text).unwrap_or(text))
+            Quantity(litek8s_reconcile::quantity::canonical(&text).unwrap_or(text))
         };
         self.iter().map(|(name, amount)| (name.to_owned(), quantity(name, amount))).collect()
     }

@@ -4,6 +4,7 @@
 
 pub mod backoff;
 pub mod condition;
+pub mod quantity;
 pub mod rtt;
 pub mod selector;
 pub mod work_queue;

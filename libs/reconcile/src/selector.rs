@@ -2,7 +2,6 @@
 
 /// How a requirement compares a label with its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Operator {
     /// The label has one of the values.
     In,

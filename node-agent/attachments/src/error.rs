@@ -8,7 +8,6 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// What prescribes the way by which a pod's traffic leaves.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Confinement {
     /// The pod is a client of the VipGateway with this name.
     #[error("the pod must use the VipGateway {0}")]

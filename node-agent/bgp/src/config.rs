@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// The settings of one session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Peer {
     /// The router.
     pub address: SocketAddr,
@@ -74,7 +73,6 @@ pub type Routes = BTreeMap<IpAddr, Attributes>;
 
 /// The path attributes that differ between routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Attributes {
     /// MULTI_EXIT_DISC: routers prefer the lowest.
     pub metric: u32,
@@ -86,7 +84,6 @@ pub struct Attributes {
 
 /// A community.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Community {
     /// RFC 1997.
     Standard(u32),

@@ -4,7 +4,6 @@ use std::io;
 
 /// The reason why there is no session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Failure {
     /// The SYN timed out. That is the only sign of a wrong password (RFC 2385, section 2.0).
     #[error(

@@ -32,7 +32,6 @@ enum State {
 
 /// What is known of an established session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Established {
     /// For how many seconds the router would keep the routes after the connection is lost.
     pub restart_time: u16,

@@ -28,7 +28,6 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of a speaker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// `None` during the first attempt.
     pub session: Option<Result<Established, Failure>>,

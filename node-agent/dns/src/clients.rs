@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 /// How a pod's queries for names outside the cluster are forwarded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Forwarding {
     /// As the cluster is configured.
     #[default]

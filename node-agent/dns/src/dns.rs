@@ -10,7 +10,7 @@ use anyhow::Context;
 use futures::future::BoxFuture;
 use litek8s_client::Client;
 use litek8s_kernel::{DnsLink, Netns};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 
 use crate::objects::Endpoint;
 

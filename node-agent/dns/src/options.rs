@@ -12,7 +12,6 @@ const MAX_DOMAIN: usize = 121;
 /// How this node answers the DNS queries of its pods.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "DNS (not with --in-cluster)")]
-#[non_exhaustive]
 pub struct DnsOptions {
     /// Whether this node answers its pods' DNS queries at the address of the Service kube-system/kube-dns
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]

@@ -23,7 +23,6 @@ pub trait Host {
 
 /// The machine and the network namespace of this process.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ThisHost {}
 
 impl Host for ThisHost {

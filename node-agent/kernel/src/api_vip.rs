@@ -44,7 +44,6 @@ pub struct ApiVipLink {
 
 /// How the machine's own addresses relate to the VIP.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ApiVipLocation {
     /// The link with the longest matching prefix.
     pub link: Option<ApiVipLink>,

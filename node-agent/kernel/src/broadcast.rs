@@ -24,7 +24,6 @@ pub struct BroadcastSocket {
 
 /// A received frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Broadcast {
     /// The index of the interface that it arrived on.
     pub interface: u32,

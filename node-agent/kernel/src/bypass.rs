@@ -35,7 +35,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What became of a pod's packet to the outside.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PodPath {
     /// It reached netfilter.
     Netfilter,

@@ -74,7 +74,6 @@ pub(crate) fn forget(
 
 /// A UDP flow that conntrack knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UdpFlow {
     /// Where its client sends to.
     pub destination: SocketAddr,

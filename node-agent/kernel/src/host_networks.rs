@@ -17,7 +17,6 @@ use crate::{KernelError, Netns, host_addresses};
 
 /// The network of an address, or the destination of a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostNetwork {
     /// The network.
     pub network: IpNet,

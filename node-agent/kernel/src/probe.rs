@@ -17,7 +17,6 @@ use trial::Trials;
 
 /// The optional parts of a node that are switched on. They decide which features the node cannot do without.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NodeDuties {
     /// It runs pods.
     pub pods: bool,
@@ -29,7 +28,6 @@ pub struct NodeDuties {
 
 /// A feature that a node could use, and that the kernel lacks or does not let this process use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KernelGap {
     /// Whether ordinary pods would fail on this node. Otherwise only a function that may never be used is affected.
     pub is_essential: bool,

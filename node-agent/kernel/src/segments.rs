@@ -31,7 +31,6 @@ const ACK: u8 = 0x10;
 
 /// The headers of a client's segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Segment {
     /// The index of the interface that it arrived on.
     pub interface: u32,

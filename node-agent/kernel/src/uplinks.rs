@@ -16,7 +16,6 @@ use crate::rtnl::Rtnl;
 
 /// What other programs have configured on the machine's interfaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Uplinks {
     /// The IPv6 prefixes that routers advertise and have not deprecated.
     pub advertised: Vec<AdvertisedPrefix>,
@@ -26,7 +25,6 @@ pub struct Uplinks {
 
 /// The network of an IPv6 address that has a limited lifetime.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AdvertisedPrefix {
     /// The interface of the address.
     pub interface: String,
@@ -38,7 +36,6 @@ pub struct AdvertisedPrefix {
 
 /// The next hop of a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NextRouter {
     /// The interface that leads to it.
     pub interface: String,

@@ -1,4 +1,4 @@
-//! The node's table of backup jobs ([`litek8s_backup`]). It is only in memory, like the jobs' credentials: after a restart of
+//! The node's table of backup jobs ([`litek8s_protocol::backup`]). It is only in memory, like the jobs' credentials: after a restart of
 //! the agent, a caller learns that its job is unknown, and starts it again.
 
 mod claims;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use http::StatusCode;
-use litek8s_backup::{Failure, Job, Progress, Reason, Status, Task};
+use litek8s_protocol::backup::{Failure, Job, Progress, Reason, Status, Task};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
@@ -70,7 +70,7 @@ impl Jobs {
         self.recovered.get_or_init(|| files::remove_leftovers(host)).await;
     }
 
-    /// Answers a request whose `path` is what follows [`litek8s_backup::JOBS_PATH`].
+    /// Answers a request whose `path` is what follows [`litek8s_protocol::backup::JOBS_PATH`].
     pub(crate) fn serve(
         self: Arc<Self>,
         host: Arc<Host>,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use litek8s_client::{Client, NodeStatusPart};
-use litek8s_devices::{ContainerEdits, Inventory, Manager, is_extended_resource};
 use litek8s_image::Image;
+use litek8s_plugins::devices::{ContainerEdits, Inventory, Manager, is_extended_resource};
 use litek8s_runtime::{ContainerConfig, Device, Mount};
 
 use crate::pod::pod_spec;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use kube::ResourceExt;
-use litek8s_podspec::fence::{ANNOTATION_FENCE, is_acknowledged};
+use litek8s_protocol::fence::{ANNOTATION_FENCE, is_acknowledged};
 use litek8s_runtime::Sandbox;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;

@@ -14,7 +14,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use litek8s_client::Client;
-use litek8s_podspec::fence::{
+use litek8s_protocol::fence::{
     ANNOTATION_RELEASED, ANNOTATION_RENEWAL, LEASE_DURATION, LEASE_NAMESPACE, released,
 };
 use litek8s_runtime::BootTime;

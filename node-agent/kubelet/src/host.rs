@@ -38,7 +38,7 @@ pub(crate) struct Host {
     /// The claims whose writers were evicted, while the disk is short of space.
     pub(crate) stopped_claims: watch::Sender<BTreeSet<String>>,
     pub(crate) plugins: Option<Plugins>,
-    pub(crate) devices: litek8s_devices::Manager,
+    pub(crate) devices: litek8s_plugins::devices::Manager,
     pub(crate) objects: Objects,
     pub(crate) network: Arc<dyn PodNetwork>,
     pub(crate) dns: ClusterDns,

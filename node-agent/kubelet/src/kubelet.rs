@@ -252,7 +252,7 @@ impl Kubelet {
         );
         Ok(Host {
             plugins: Plugins::open(&client, &state_dir, root),
-            devices: litek8s_devices::Manager::open(&state_dir, boot_id()?),
+            devices: litek8s_plugins::devices::Manager::open(&state_dir, boot_id()?),
             dns: self.config.dns.clone(),
             unsafe_sysctls: self.config.options.allowed_unsafe_sysctls.clone(),
             ips: self.host_ips.clone(),
@@ -326,7 +326,7 @@ pub fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
     if let Some(root) = root {
         root.remove(&state_dir)?;
     }
-    disk::absent(litek8s_devices::remove_checkpoint(&state_dir))?;
+    disk::absent(litek8s_plugins::devices::remove_checkpoint(&state_dir))?;
     disk_health::remove_file(&state_dir)?;
     crate::eviction::remove_reserve(&state_dir)?;
     crate::backup::cleanup(&state_dir);

@@ -9,10 +9,10 @@ use futures::future::BoxFuture;
 use http::{Response, StatusCode, Uri};
 use litek8s_client::local_volumes;
 use litek8s_podspec::facts::AGENT_PATH as FACTS_PATH;
-use litek8s_podspec::local_path::transfer::{
+use litek8s_protocol::local_path::transfer::{
     CHECK_PATH, PULL_PATH, RECEIVE_PATH, SEND_PATH, STAT_PATH, STOP_PATH,
 };
-use litek8s_podspec::peer::GRANT_PATH;
+use litek8s_protocol::peer::GRANT_PATH;
 use litek8s_runtime::Sandbox;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -174,7 +174,7 @@ impl PodLookup for Lookup {
 
     fn post<'a>(&'a self, uri: &'a Uri, body: ByteStream) -> BoxFuture<'a, Result<ByteStream, Refusal>> {
         Box::pin(async move {
-            if let Some(path) = uri.path().strip_prefix(litek8s_backup::JOBS_PATH) {
+            if let Some(path) = uri.path().strip_prefix(litek8s_protocol::backup::JOBS_PATH) {
                 return self.backups.clone().serve(self.host()?.clone(), path, body);
             }
             if points::has_path(uri.path()) {
@@ -260,7 +260,7 @@ mod tests {
     #[tokio::test]
     async fn a_starting_or_failed_runtime_is_not_a_missing_one() {
         let lookup = Lookup::default();
-        let job: Uri = format!("{}/1/status", litek8s_backup::JOBS_PATH).parse().unwrap();
+        let job: Uri = format!("{}/1/status", litek8s_protocol::backup::JOBS_PATH).parse().unwrap();
         let codes = async || {
             let refusals = [
                 lookup.post(&job, futures::stream::empty().boxed()).await.err(),

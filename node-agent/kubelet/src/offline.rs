@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm, PersistentVolume, Pod, PodSpec, Volume};
-use litek8s_podspec::failover::may_run_twice;
-use litek8s_podspec::fence::is_acknowledged;
+use litek8s_protocol::failover::may_run_twice;
+use litek8s_protocol::fence::is_acknowledged;
 
 use crate::pod::{is_written, pod_spec};
 

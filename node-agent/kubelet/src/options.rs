@@ -32,7 +32,6 @@ pub enum RuntimeOption {
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "kubelet")]
 #[command(next_help_heading = "Pods (not with --in-cluster)")]
-#[non_exhaustive]
 pub struct Options {
     /// The OCI runtime that runs this node's pods
     #[arg(long, value_enum, default_value_t = RuntimeOption::Auto)]
@@ -102,7 +101,7 @@ impl Options {
 }
 
 fn absolute(text: &str) -> Result<PathBuf, &'static str> {
-    litek8s_podspec::local_path::is_absolute(text)
+    litek8s_protocol::local_path::is_absolute(text)
         .then(|| text.into())
         .ok_or("expected an absolute path without ..")
 }

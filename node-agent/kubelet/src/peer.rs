@@ -1,4 +1,4 @@
-//! The path from one node's agent to another's, for moves and backups ([`litek8s_podspec::peer`]).
+//! The path from one node's agent to another's, for moves and backups ([`litek8s_protocol::peer`]).
 //!
 //! ```text
 //! holder ─► mesh, or the node's address ─► the kubelet's port ─► TLS for SERVER_NAME ─► ticket ─► repository or volume
@@ -24,7 +24,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_daemon::pki::Identity;
 use litek8s_daemon::tls::ServingCertificate;
-use litek8s_podspec::peer::{Grant, Purpose, Ticket};
+use litek8s_protocol::peer::{Grant, Purpose, Ticket};
 use rustls::ServerConfig;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;

@@ -13,7 +13,7 @@ use crate::root::Root;
 /// The root directory, and the volumes of its drivers.
 pub(crate) struct Plugins {
     pub(crate) root: Root,
-    pub(crate) csi: litek8s_csi::Manager,
+    pub(crate) csi: litek8s_plugins::csi::Manager,
 }
 
 impl Plugins {
@@ -29,14 +29,14 @@ impl Plugins {
         let root = opened.ok()?;
         // On a full disk, volumes must still be mounted and released. `run` reports the failure and retries.
         let _ = root.save(state_dir);
-        Some(Self { csi: litek8s_csi::Manager::new(client.clone(), &root.path, state_dir), root })
+        Some(Self { csi: litek8s_plugins::csi::Manager::new(client.clone(), &root.path, state_dir), root })
     }
 
     /// Never returns. `active` lists the pods that have not finished.
     pub(crate) async fn run(
         &self,
         state_dir: &Path,
-        devices: &litek8s_devices::Manager,
+        devices: &litek8s_plugins::devices::Manager,
         active: impl Fn() -> Vec<Arc<Pod>> + Send + Sync + 'static,
     ) {
         let (root, handler) = (&self.root.path, ByKind { csi: self.csi.clone(), devices: devices.clone() });
@@ -52,8 +52,8 @@ impl Plugins {
 
 #[derive(Clone)]
 struct ByKind {
-    csi: litek8s_csi::Manager,
-    devices: litek8s_devices::Manager,
+    csi: litek8s_plugins::csi::Manager,
+    devices: litek8s_plugins::devices::Manager,
 }
 
 impl Handler for ByKind {

@@ -26,8 +26,12 @@ const FILE: &str = "kubelet-root.json";
 const VERSION: u32 = 1;
 const PODS: &str = "pods";
 const VOLUMES: &str = "volumes";
-const SOCKET_DIRS: [&str; 4] =
-    ["plugins", "plugins_registry", litek8s_devices::DIRECTORY, litek8s_devices::POD_RESOURCES];
+const SOCKET_DIRS: [&str; 4] = [
+    "plugins",
+    "plugins_registry",
+    litek8s_plugins::devices::DIRECTORY,
+    litek8s_plugins::devices::POD_RESOURCES,
+];
 /// A file that upstream's kubelet writes into its root at every start.
 const OTHER_KUBELET: &str = "cpu_manager_state";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -74,7 +78,7 @@ impl Root {
             }
             loaded => loaded?,
         };
-        Ok(saved.or_else(|| litek8s_csi::root_of_volumes(state_dir).map(Self::new)))
+        Ok(saved.or_else(|| litek8s_plugins::csi::root_of_volumes(state_dir).map(Self::new)))
     }
 
     fn new(path: PathBuf) -> Self {
@@ -103,7 +107,7 @@ impl Root {
         );
         let mut saved = Self::last_used(state_dir)?;
         if let Some(former) = saved.take_if(|saved| saved.path != path) {
-            if litek8s_csi::has_volumes(state_dir) {
+            if litek8s_plugins::csi::has_volumes(state_dir) {
                 tracing::warn!(
                     root = %former.path.display(),
                     "failed to change the kubelet's root directory, which has CSI volumes: drain the node and restart the agent"
@@ -142,11 +146,11 @@ impl Root {
 
     /// Removes what this agent has put there. No pod may use a CSI volume any more.
     pub(crate) fn remove(self, state_dir: &Path) -> anyhow::Result<()> {
-        litek8s_csi::cleanup(&self.path, state_dir).context("failed to unmount the CSI volumes")?;
+        litek8s_plugins::csi::cleanup(&self.path, state_dir).context("failed to unmount the CSI volumes")?;
         for pod_dir in disk::entries(state_dir.join(PODS))? {
             self.pod(pod_dir.file_name().unwrap_or_default()).remove()?;
         }
-        litek8s_devices::remove_socket(&self.path)
+        litek8s_plugins::devices::remove_socket(&self.path)
             .context("failed to remove the socket for device plugins")?;
         // Other pods mean another kubelet, which needs the directories and may have drivers.
         if disk::entries(self.path.join(PODS))?.is_empty() {

@@ -54,8 +54,8 @@ pub struct VolumeError {
     pub message: String,
 }
 
-impl From<litek8s_csi::Error> for VolumeError {
-    fn from(error: litek8s_csi::Error) -> Self {
+impl From<litek8s_plugins::csi::Error> for VolumeError {
+    fn from(error: litek8s_plugins::csi::Error) -> Self {
         Self { reason: error.reason, message: error.message }
     }
 }
@@ -81,7 +81,7 @@ pub struct PodVolumes {
     client: Client,
     dir: PodDir,
     objects: PodObjects,
-    csi: Option<litek8s_csi::Manager>,
+    csi: Option<litek8s_plugins::csi::Manager>,
     recovered: watch::Sender<()>,
     state: Arc<Mutex<State>>,
 }

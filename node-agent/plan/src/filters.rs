@@ -25,7 +25,6 @@ const CLOSED: &str = "closed";
 /// The inputs of a plan besides its [`Facts`](crate::Facts).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Filters {
     /// By VIP, with the prefix length of its network. A VIP without an entry is not filtered.
     pub ports: BTreeMap<IpNet, VipPorts>,

@@ -4,7 +4,6 @@
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(id = "network-policy")]
 #[command(next_help_heading = "Network policy")]
-#[non_exhaustive]
 pub struct PolicyOptions {
     /// Whether this node enforces network policies and checks its pods' source addresses; false removes its rules. The
     /// default is true, and false with --in-cluster

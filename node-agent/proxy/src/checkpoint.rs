@@ -17,7 +17,7 @@ use litek8s_crds::node_ports::ANNOTATION_ALLOCATED;
 use litek8s_crds::service_annotations::{FOREIGN_ADDRESSES, FOREIGN_POOL};
 use litek8s_crds::source_ranges::{ANNOTATION_CLUSTER_IP_SOURCES, ANNOTATION_SOURCE_RANGES, source_ranges};
 use litek8s_daemon::checkpoint::Checkpoint;
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::inputs::PortOwners;

@@ -15,7 +15,7 @@ use litek8s_client::Change;
 use litek8s_crds::VipPlacement;
 use litek8s_crds::source_ranges::{ANNOTATION_CLUSTER_IP_SOURCES, cluster_ip_sources};
 use litek8s_crds::v1::VipGateway;
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 
 use crate::compile::{NodeFacts, api_service, compile, needs_tunnel};
 use crate::frontend::Compiled;

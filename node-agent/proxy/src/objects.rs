@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use litek8s_client::Change;
-use litek8s_reachability::{Peer, PeerState};
+use litek8s_protocol::reachability::{Peer, PeerState};
 use serde_json::{Value, from_value, json};
 
 use crate::index::{Event, Index};

@@ -13,7 +13,6 @@ const fn loopback(port: u16) -> SocketAddr {
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "proxy")]
 #[command(next_help_heading = "Services (not with --in-cluster)")]
-#[non_exhaustive]
 pub struct ProxyOptions {
     /// Whether this node forwards traffic for Service addresses and node ports. Set it to false on
     /// a node that runs kube-proxy; litek8s then removes its rules

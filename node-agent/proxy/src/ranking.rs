@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use litek8s_reachability::{PeerState, Reachability};
+use litek8s_protocol::reachability::{PeerState, Reachability};
 
 use crate::inputs::{OwnPods, Protocol};
 

@@ -17,7 +17,7 @@ use litek8s_crds::names::ANNOTATION_SERVICE_PORTS;
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_kernel::{Netns, TableWriter};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use litek8s_dns::{Clients, Forwarding};
 use litek8s_plan::mesh::pod_side;
 use litek8s_plan::{Family, Mac, NextHop, merged};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 
 use super::local::{Attachments, Local};
 use crate::client_gateways::{ClientGateway, ClientGateways};

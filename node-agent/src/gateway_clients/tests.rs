@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use litek8s_kernel::{Netns, PolicyRouting, Routing, TableWriter};
-use litek8s_reachability::{Peer, PeerState};
+use litek8s_protocol::reachability::{Peer, PeerState};
 use serde_json::json;
 
 use super::plan::{Exit, Failures, LINK, Observed};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use litek8s_liveness::PeerReport;
 use litek8s_plan::mesh::Locality;
-use litek8s_reachability::{Peer, PeerState, Reachability};
+use litek8s_protocol::reachability::{Peer, PeerState, Reachability};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

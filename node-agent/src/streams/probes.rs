@@ -21,7 +21,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use litek8s_client::{Client, Selector, list};
 use litek8s_crds::{PROBES_PATH, Probe, ProbeFailure, ProbeKind, VipAddress, names};
 use litek8s_kernel::Netns;
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::timeout;
 

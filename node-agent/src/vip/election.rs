@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use litek8s_liveness::probes::rounds_in;
 use litek8s_plan::{Mac, Vip};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::time::Instant;
 
 use crate::probe_results::Round;

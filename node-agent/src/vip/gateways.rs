@@ -10,7 +10,7 @@ use litek8s_crds::v1::{VipGateway, VipGatewaySpec};
 use litek8s_crds::{GatewayOnNode, VipRoute};
 use litek8s_plan::mesh::DEVICE;
 use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, Observed, Op, Plan, Route, free_mark};
-use litek8s_reachability::{PeerState, Reachability};
+use litek8s_protocol::reachability::{PeerState, Reachability};
 
 use crate::client_gateways::Reports;
 

@@ -16,7 +16,7 @@ use litek8s_crds::{
     VipRoute, names,
 };
 use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
-use litek8s_podspec::failover;
+use litek8s_protocol::failover;
 
 use crate::change::Change;
 use crate::vip::candidates::{Candidate, Placements};

@@ -1,7 +1,7 @@
 //! The provisioner `rancher.io/local-path`: a directory on the node of the first pod that uses a claim.
 //!
 //! The node makes the directory when it first mounts the volume, and deletes it on request. See
-//! [`litek8s_podspec::local_path`] for the annotations by which it is asked.
+//! [`litek8s_protocol::local_path`] for the annotations by which it is asked.
 
 mod holds;
 mod orphans;
@@ -9,9 +9,9 @@ mod pattern;
 mod place;
 mod reclaim;
 
-use litek8s_podspec::local_path::inventory::PREDECESSORS;
-use litek8s_podspec::local_path::transfer::Location;
-use litek8s_podspec::local_path::{
+use litek8s_protocol::local_path::inventory::PREDECESSORS;
+use litek8s_protocol::local_path::transfer::Location;
+use litek8s_protocol::local_path::{
     CLASS, CREATED, FINALIZER, LINK, NODE, PROVISIONER, config, node_selector,
 };
 use serde_json::json;

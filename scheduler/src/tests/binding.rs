@@ -1,6 +1,6 @@
 //! Claims and volumes, and pods that use them.
 
-use litek8s_podspec::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, PROVISIONER};
+use litek8s_protocol::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, PROVISIONER};
 
 use super::*;
 use crate::storage::{IS_DEFAULT, SELECTED_NODE};

@@ -1,8 +1,8 @@
 //! `local-path` volumes that come from another cluster, and their folders.
 
-use litek8s_podspec::local_path::inventory::{GENERATION, GENERATION_PREFIX, INVENTORY, START_EMPTY};
-use litek8s_podspec::local_path::transfer::{AHEAD, OBSOLETE, RENEW_TIMEOUT, RENEWED, STARTED, TARGET};
-use litek8s_podspec::local_path::{
+use litek8s_protocol::local_path::inventory::{GENERATION, GENERATION_PREFIX, INVENTORY, START_EMPTY};
+use litek8s_protocol::local_path::transfer::{AHEAD, OBSOLETE, RENEW_TIMEOUT, RENEWED, STARTED, TARGET};
+use litek8s_protocol::local_path::{
     CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, LINK, PROVISIONER, RESTORE_PREFIX, TRASH,
 };
 

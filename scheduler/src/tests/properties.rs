@@ -1,6 +1,6 @@
 //! What holds after any sequence of changes, refused writes and new leaders.
 
-use litek8s_podspec::local_path::DIRECTORY;
+use litek8s_protocol::local_path::DIRECTORY;
 use proptest::prelude::*;
 
 use super::binding::using;
@@ -121,7 +121,7 @@ fn assert_no_rule_is_broken(world: &World) {
             );
             if let Some(claim) = pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"].as_str() {
                 let volume = world.get(Kind::PersistentVolume, world.volume_of(claim).unwrap());
-                assert_eq!(volume["metadata"]["annotations"][litek8s_podspec::local_path::NODE], name);
+                assert_eq!(volume["metadata"]["annotations"][litek8s_protocol::local_path::NODE], name);
             }
         }
     }

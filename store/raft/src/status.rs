@@ -76,7 +76,6 @@ pub struct ReplicaStatus {
 
 /// The state of a replica's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskStatus {
     /// By how many bytes the objects may still grow before this disk is nearly full; `None` if its size is unknown.
     pub headroom: Option<u64>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use litek8s_store::Object;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

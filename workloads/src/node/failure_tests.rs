@@ -6,8 +6,8 @@ mod sites;
 
 use jiff::SignedDuration;
 use litek8s_machinery::object::{condition, metadata};
-use litek8s_podspec::failover::ANNOTATION_SINGLE_INSTANCE;
-use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
+use litek8s_protocol::failover::ANNOTATION_SINGLE_INSTANCE;
+use litek8s_protocol::failover::ANNOTATION_STAND_IN_FOR;
 use serde_json::{Value, json};
 
 use crate::failover::Settings;

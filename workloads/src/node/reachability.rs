@@ -2,7 +2,7 @@
 
 use litek8s_liveness::Verdict;
 use litek8s_machinery::object::{condition, metadata};
-use litek8s_podspec::failover::CONDITION_REACHABLE;
+use litek8s_protocol::failover::CONDITION_REACHABLE;
 use serde_json::Value;
 
 use crate::action::{Action, Decision, Event};

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Taint;
 use litek8s_liveness::Verdict;
 use litek8s_machinery::object::condition;
-use litek8s_podspec::failover::CONDITION_REACHABLE;
+use litek8s_protocol::failover::CONDITION_REACHABLE;
 use litek8s_store::Object;
 
 use crate::placement;

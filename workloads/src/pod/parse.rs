@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use litek8s_podspec::failover::ANNOTATION_SINGLE_INSTANCE;
-use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
+use litek8s_protocol::failover::ANNOTATION_SINGLE_INSTANCE;
+use litek8s_protocol::failover::ANNOTATION_STAND_IN_FOR;
 use litek8s_store::Object;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

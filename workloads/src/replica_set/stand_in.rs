@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use litek8s_liveness::{RETURN_GRACE, Verdict};
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::time::after;
-use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
+use litek8s_protocol::failover::ANNOTATION_STAND_IN_FOR;
 use serde_json::Value;
 
 use super::replacement::stand_in_time;

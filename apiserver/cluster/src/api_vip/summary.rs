@@ -9,7 +9,6 @@ use super::{Report, State};
 
 /// The state of one address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Summary {
     /// The VIP.
     pub address: IpAddr,
@@ -21,7 +20,6 @@ pub struct Summary {
 
 /// A fault, in the terms of a condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Problem {
     /// The condition that it affects.
     #[serde(rename = "type")]
@@ -34,7 +32,6 @@ pub struct Problem {
 
 /// What a fault means for clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Severity {
     /// The API does not answer at the address.
     #[serde(rename = "Ready")]

@@ -8,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
-use litek8s_daemon::output::Format;
+use litek8s_command::output::Format;
 use litek8s_daemon::println;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -21,7 +21,6 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// The subcommands of `litek8s certificate`.
 #[derive(Debug, Clone, Subcommand)]
-#[non_exhaustive]
 pub enum CertificateCommand {
     /// Show when the certificates of CAs, servers and nodes expire. Fails if any has expired or
     /// expires within 30 days

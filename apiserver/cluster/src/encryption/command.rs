@@ -7,8 +7,8 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
+use litek8s_command::output::{Format, align};
 use litek8s_daemon::outln;
-use litek8s_daemon::output::{Format, align};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +22,6 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// The subcommands of `litek8s secrets-encrypt`.
 #[derive(Debug, Clone, Subcommand)]
-#[non_exhaustive]
 pub enum SecretsEncrypt {
     /// Show whether Secrets are encrypted, where each machine's key is, and what its disk would
     /// reveal if it were stolen
@@ -34,7 +33,6 @@ pub enum SecretsEncrypt {
 
 /// Flags of `litek8s secrets-encrypt rotate`.
 #[derive(Debug, Clone, Args)]
-#[non_exhaustive]
 pub struct Change {
     /// How long to wait for all members, in seconds; the operation continues after a timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = litek8s_daemon::duration::seconds::<u32>)]

@@ -1,7 +1,7 @@
 //! Where each machine's key is, and so what its disk reveals if it is stolen. Members report on their stores, and agents in
 //! their Nodes' condition `SecretsEncrypted`. Nothing is said to be safe that its machine has not reported.
 
-use litek8s_daemon::output::columns;
+use litek8s_command::output::columns;
 use litek8s_store::{GroupResource, View};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

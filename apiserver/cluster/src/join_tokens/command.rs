@@ -7,8 +7,8 @@ use clap::{Subcommand, ValueEnum};
 use futures::future::BoxFuture;
 use http::Method;
 use jiff::{Span, SpanRelativeTo};
+use litek8s_command::output::Format;
 use litek8s_daemon::join_token::JoinToken;
-use litek8s_daemon::output::Format;
 use litek8s_daemon::println;
 use serde::Deserialize;
 use serde_json::json;
@@ -19,7 +19,6 @@ use crate::protocol::SERVERS_PATH;
 
 /// The subcommands of `litek8s token`.
 #[derive(Debug, Clone, Subcommand)]
-#[non_exhaustive]
 pub enum TokenCommand {
     /// Create and print a token that lets nodes join until it expires
     Create {

@@ -34,7 +34,6 @@ pub(super) struct Greeting {
 /// How two members are connected, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Path {
     /// One has dialled the other.
     Direct,
@@ -63,7 +62,6 @@ impl Path {
 /// A port of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Port {
     /// That of the Kubernetes API.
     Api,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// A revocation and its progress. It holds no secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Revocation {
     /// The epoch in which it began; 0 for one that is only planned.
     pub begun: u32,
@@ -31,7 +30,6 @@ pub struct Revocation {
 /// A lost machine. The ids tell it from a replacement with the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Machine {
     /// Its name as a member or a node.
     pub name: String,
@@ -46,7 +44,6 @@ pub struct Machine {
 /// What is to be done next, in order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Stage {
     /// First, or a machine that still runs would join again.
     #[default]

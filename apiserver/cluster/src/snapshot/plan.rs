@@ -13,7 +13,6 @@ use crate::shared::{AGENT_TOKEN, SERVER_TOKEN};
 
 /// A restore, in sentences for the owner.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Plan {
     /// What the restore does.
     pub steps: Vec<String>,

@@ -20,7 +20,6 @@ use crate::{lease, reset};
 
 /// Where a snapshot is restored, and what changes on the way.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Destination {
     /// The server's data directory.
     pub data_dir: PathBuf,

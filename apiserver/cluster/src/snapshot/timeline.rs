@@ -1,9 +1,9 @@
-//! Starts a new [timeline](litek8s_backup::timeline) of backups in a restored cluster, which stays unused until the owner
+//! Starts a new [timeline](litek8s_protocol::backup::timeline) of backups in a restored cluster, which stays unused until the owner
 //! confirms the restore.
 
 use jiff::Timestamp;
-use litek8s_backup::timeline;
 use litek8s_machinery::object::metadata;
+use litek8s_protocol::backup::timeline;
 use litek8s_store::{Command, GroupResource, ObjectKey, View};
 use serde_json::Value;
 

@@ -24,7 +24,6 @@ pub use store::{Metadata, RETENTION, Store};
 
 /// Why a query has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// It is not PromQL, or is over a limit of its text or range.
     #[error("{0}")]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use http::{Request, StatusCode};
 use kube::client::Body;
-use litek8s_cli::{advise, failure};
 use litek8s_client::transport;
+use litek8s_command::{advise, failure};
 use serde_json::Value;
 
 use super::printable;
@@ -23,7 +23,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) async fn new(kubeconfig: Option<&Path>) -> anyhow::Result<Self> {
-        let mut config = litek8s_cli::config(kubeconfig).await?;
+        let mut config = litek8s_command::config(kubeconfig).await?;
         // A query that took too long would take too long again.
         config.default_retry = false;
         config.read_timeout = Some(TIMEOUT);

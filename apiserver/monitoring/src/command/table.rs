@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use litek8s_daemon::output::align;
+use litek8s_command::output::align;
 use litek8s_promql::{NAME, format_value};
 
 use super::result::Series;

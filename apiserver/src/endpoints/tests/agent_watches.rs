@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use litek8s_watch_protocol::{
+use litek8s_protocol::watch::{
     CATCH_UP_HEADER, DELTA_EVENT, Delta, HISTORY_HEADER, KEEPALIVE_HEADER, NODE_VIEW_HEADER,
     OMIT_MANAGED_FIELDS_HEADER, TrimmedNode,
 };

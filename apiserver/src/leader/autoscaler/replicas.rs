@@ -10,8 +10,8 @@ use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, MetricTarget, MetricVal
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use litek8s_machinery::duration;
-use litek8s_podspec::failover::ANNOTATION_STAND_IN_FOR;
 use litek8s_podspec::{is_sidecar, quantity};
+use litek8s_protocol::failover::ANNOTATION_STAND_IN_FOR;
 
 use super::decide::Facts;
 use crate::resource_metrics::PodMetrics;

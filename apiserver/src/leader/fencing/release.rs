@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_machinery::status::Status;
-use litek8s_podspec::fence::ANNOTATION_RELEASED;
+use litek8s_protocol::fence::ANNOTATION_RELEASED;
 use litek8s_store::{GroupResource, Object, ObjectKey, View};
 use serde_json::Value;
 

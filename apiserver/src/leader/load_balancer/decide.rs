@@ -14,7 +14,7 @@ use litek8s_crds::names::{self, CONDITION_LOAD_BALANCER_PORTS, CONDITION_NODE_PO
 use litek8s_crds::other_load_balancer::{self, IngressWrites};
 use litek8s_crds::{Port, PortReport, PortReports, PortState};
 use litek8s_machinery::object::condition::{status_of, transition_time};
-use litek8s_podspec::failover::{CONDITION_REACHABLE, REASON_DEAD};
+use litek8s_protocol::failover::{CONDITION_REACHABLE, REASON_DEAD};
 
 /// The reason of a condition, and of its Event, when a port has another owner.
 const PORT_CONFLICT: &str = "PortConflict";

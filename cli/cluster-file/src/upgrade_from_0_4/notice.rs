@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use litek8s_inspect::printable;
+use litek8s_doctor::inspect::printable;
 
 #[derive(Debug)]
 pub(super) struct Notice {

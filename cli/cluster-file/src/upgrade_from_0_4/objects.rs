@@ -8,8 +8,8 @@ use kube::ResourceExt;
 use litek8s_crds::backup::BackupConfigStatus;
 use litek8s_crds::load_balancer::node_addresses;
 use litek8s_crds::names;
-use litek8s_inspect::is_public;
-use litek8s_inspect::objects::{service_of, title, users};
+use litek8s_doctor::inspect::is_public;
+use litek8s_doctor::inspect::objects::{service_of, title, users};
 
 use super::Present;
 use super::notice::Notice;

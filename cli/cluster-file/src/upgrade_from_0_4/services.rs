@@ -10,7 +10,7 @@ use litek8s_crds::node_ports::ANNOTATION_ALLOCATED;
 use litek8s_crds::openings::{At, Cause, openings};
 use litek8s_crds::source_ranges::ANNOTATION_CLUSTER_IP_SOURCES;
 use litek8s_crds::{Port, names};
-use litek8s_inspect::objects::{key, ports, title, vip_of};
+use litek8s_doctor::inspect::objects::{key, ports, title, vip_of};
 
 use super::Present;
 use super::notice::{Notice, list};

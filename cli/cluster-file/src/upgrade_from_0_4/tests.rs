@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use litek8s_inspect::request::Failure;
-use litek8s_inspect::{Area, Listed, Severity};
+use litek8s_doctor::inspect::request::Failure;
+use litek8s_doctor::inspect::{Area, Listed, Severity};
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};
 

@@ -14,7 +14,6 @@ use crate::member::Member;
 use crate::runtime::Runtime;
 
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct UpOptions {
     /// The network layout: lan (nodes with public addresses), homes (a server, and two nodes
     /// that are each behind a NAT), sites (like homes, with a server in each home too), or a
@@ -81,7 +80,6 @@ fn image(text: &str) -> Result<String, &'static str> {
 /// Where a cluster listens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Reach {
     /// The port of the API on this machine [default: the first free port from 26443]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
@@ -98,7 +96,6 @@ pub struct Reach {
 /// How servers and agents are run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Setup {
     /// Use the same setup as `litek8s install`: each server is also a node, in one process, and
     /// pods and Services are IPv4-only
@@ -140,7 +137,6 @@ impl Setup {
 /// Addresses and names in place of the default ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Naming {
     /// The private /24 behind each home's NAT [default: 10.99.0.0/24]
     #[arg(long, value_name = "CIDR", value_parser = home_network)]

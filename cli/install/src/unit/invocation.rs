@@ -10,7 +10,6 @@ use litek8s_daemon::text;
 use super::syntax::{self, Directive};
 
 /// The command of a service, and its environment. No `Debug`: both may have a token.
-#[non_exhaustive]
 pub struct Invocation {
     /// The words of `ExecStart`, with variables replaced; an error if only systemd knows them.
     pub words: anyhow::Result<Vec<String>>,

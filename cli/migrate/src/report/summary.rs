@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use litek8s_daemon::output::printable;
+use litek8s_command::output::printable;
 
 use super::{Cause, Finding, NOT_RENDERED_PREFIX, Report, Verdict};
 

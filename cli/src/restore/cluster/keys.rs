@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use litek8s_backup::Repository;
 use litek8s_cluster::passphrase::Passphrase;
 use litek8s_cluster::snapshot::Source;
 use litek8s_crds::backup::SNAPSHOT_PASSPHRASE_KEY;
 use litek8s_daemon::errln;
+use litek8s_protocol::backup::Repository;
 use tokio::task::spawn_blocking;
 
 use super::repository::{self, Backups};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_daemon::output::{self, columns, describe_age, describe_size};
+use litek8s_command::output::{self, columns, describe_age, describe_size};
 
 use super::repository::Backups;
 use crate::repository::catalog::moment;

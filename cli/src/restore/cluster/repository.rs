@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::jiff::SignedDuration;
-use litek8s_backup::snapshot::SERVER_PATH;
-use litek8s_backup::{Reason, Repository, Snapshot};
 use litek8s_cluster::snapshot::Source;
 use litek8s_daemon::errln;
+use litek8s_protocol::backup::snapshot::SERVER_PATH;
+use litek8s_protocol::backup::{Reason, Repository, Snapshot};
 use litek8s_restic::Restic;
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;

@@ -1,4 +1,4 @@
-//! Reads a node's answer to a request of [`litek8s_backup::files`].
+//! Reads a node's answer to a request of [`litek8s_protocol::backup::files`].
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
-use litek8s_backup::files::{self, Event, Request, Summary};
 use litek8s_daemon::message::readable;
+use litek8s_protocol::backup::files::{self, Event, Request, Summary};
 use tokio::time::timeout;
 
 use crate::agent::{self, Unsupported};
@@ -45,7 +45,7 @@ impl Answer {
         })
     }
 
-    /// `None` once the node has said that it is done. The node's own failure is a [`litek8s_backup::Failure`].
+    /// `None` once the node has said that it is done. The node's own failure is a [`litek8s_protocol::backup::Failure`].
     pub(crate) async fn next(&mut self) -> Result<Option<Event>> {
         let mut searched = 0;
         let end = loop {

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
-use litek8s_backup::files::{self, Action, Entry, Event, Kind, Paths};
-use litek8s_daemon::output::describe_size;
+use litek8s_command::output::describe_size;
 use litek8s_daemon::{eprint, outln};
+use litek8s_protocol::backup::files::{self, Action, Entry, Event, Kind, Paths};
 use tempfile::NamedTempFile;
 
 use super::Selection;
@@ -29,7 +29,7 @@ pub(super) async fn run(selection: &Selection<'_>, directory: &Path, consent: Co
         directory.display()
     );
     if consent.dry_run {
-        selection.list(true, litek8s_daemon::output::Format::Text).await?;
+        selection.list(true, litek8s_command::output::Format::Text).await?;
         return consent.ask().await.map(drop);
     }
     let mut answer = selection.ask(None, Action::Download).await?;

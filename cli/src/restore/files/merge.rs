@@ -1,11 +1,11 @@
 //! Restores files into their claim. The claim's node does all of it, while the pods keep running.
 
 use anyhow::{Context, Result, anyhow, ensure};
-use litek8s_backup::files::{Action, Changes, Destination, Event, Summary};
-use litek8s_backup::{Failure, Reason, copies};
-use litek8s_daemon::output::describe_size;
+use litek8s_command::output::describe_size;
 use litek8s_daemon::{outln, print};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::backup::files::{Action, Changes, Destination, Event, Summary};
+use litek8s_protocol::backup::{Failure, Reason, copies};
+use litek8s_protocol::local_path::transfer::Location;
 
 use super::Selection;
 use crate::bind::Claim;

@@ -9,13 +9,13 @@ use std::io::{Seek, Write};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
-use litek8s_backup::Snapshot;
-use litek8s_backup::files::{Action, Event, Origin, Request};
-use litek8s_backup::snapshot::SERVER_PATH;
 use litek8s_cluster::passphrase::Passphrase;
 use litek8s_cluster::snapshot::Source;
 use litek8s_crds::backup::SECRET_NAMESPACE;
 use litek8s_daemon::errln;
+use litek8s_protocol::backup::Snapshot;
+use litek8s_protocol::backup::files::{Action, Event, Origin, Request};
+use litek8s_protocol::backup::snapshot::SERVER_PATH;
 use tokio::task::spawn_blocking;
 
 use super::object::Saved;

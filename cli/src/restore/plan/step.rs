@@ -1,10 +1,10 @@
 //! One claim's part of a plan, and what the command says about it before and after.
 
 use anyhow::Result;
-use litek8s_backup::copies;
 use litek8s_daemon::outln;
-use litek8s_podspec::local_path::inventory::claim_of;
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::backup::copies;
+use litek8s_protocol::local_path::inventory::claim_of;
+use litek8s_protocol::local_path::transfer::Location;
 
 use crate::bind::Claim;
 use crate::inventory::{Data, Volume};

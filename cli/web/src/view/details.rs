@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Event;
 use kube::Resource;
-use litek8s_inspect::Snapshot;
+use litek8s_doctor::inspect::Snapshot;
 use serde::Serialize;
 
 use super::events::{EventView, newest};

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use k8s_openapi::api::core::v1::Event;
-use litek8s_inspect::objects::last_seen;
-use litek8s_inspect::{Quotation, Snapshot};
+use litek8s_doctor::inspect::objects::last_seen;
+use litek8s_doctor::inspect::{Quotation, Snapshot};
 use serde::Serialize;
 
 use crate::hidden::Hidden;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
-use litek8s_inspect::objects::{is_endpoint_ready, key, ports, service_of, title};
-use litek8s_inspect::{Finding, LastBackup, Severity, Snapshot};
+use litek8s_doctor::inspect::objects::{is_endpoint_ready, key, ports, service_of, title};
+use litek8s_doctor::inspect::{Finding, LastBackup, Severity, Snapshot};
 use litek8s_podspec::matches_node_selector;
 use serde::Serialize;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{names, relays};
-use litek8s_inspect::objects::nat;
-use litek8s_inspect::{Access, NodeState, NodeStates, Snapshot};
+use litek8s_doctor::inspect::objects::nat;
+use litek8s_doctor::inspect::{Access, NodeState, NodeStates, Snapshot};
 use litek8s_podspec::{CPU, MEMORY, quantity};
 use litek8s_policy_compiler::node_addresses;
 use serde::Serialize;
@@ -80,7 +80,7 @@ fn is_in_mesh(node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_inspect::Update;
+    use litek8s_doctor::inspect::Update;
     use serde_json::json;
 
     use super::*;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use litek8s_crds::policy::{Port, Protocol};
-use litek8s_inspect::{Access, Snapshot, policy_reason};
+use litek8s_doctor::inspect::{Access, Snapshot, policy_reason};
 use litek8s_policy_compiler::Cluster;
 use litek8s_policy_compiler::model::{Connection, Model, Side};
 use serde::Serialize;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use kube::ResourceExt;
 use litek8s_crds::{VipAddress, names};
-use litek8s_inspect::{NodeStates, Severity, Snapshot};
+use litek8s_doctor::inspect::{NodeStates, Severity, Snapshot};
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]

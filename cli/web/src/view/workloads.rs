@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
-use litek8s_inspect::objects::{container_statuses, containers, controller, is_pod_ready, pod_state};
-use litek8s_inspect::{NodeState, NodeStates, Snapshot, stand_in_for};
+use litek8s_doctor::inspect::objects::{container_statuses, containers, controller, is_pod_ready, pod_state};
+use litek8s_doctor::inspect::{NodeState, NodeStates, Snapshot, stand_in_for};
 use serde::Serialize;
 
 use super::{Notice, notices};

@@ -16,7 +16,6 @@ pub(crate) type AddressKey = (VipService, IpAddr);
 
 /// A VipAddress.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Address {
     pub(crate) namespace: String,
     pub(crate) name: String,

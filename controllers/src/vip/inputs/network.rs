@@ -15,7 +15,6 @@ use crate::runtime::outage::Outages;
 
 /// A VipNetwork that is not being deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Network {
     /// Its name.
     pub name: String,

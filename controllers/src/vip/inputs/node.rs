@@ -19,7 +19,6 @@ const STOPPED: [&str; 2] = ["node.kubernetes.io/out-of-service", "node.cloudprov
 
 /// A Node. Each reason is the end of a sentence for users.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Node {
     /// Its name.
     pub name: String,

@@ -23,7 +23,6 @@ pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// All cached objects.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Objects {
     /// The Services.
     pub services: Vec<Arc<Service>>,

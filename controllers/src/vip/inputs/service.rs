@@ -9,7 +9,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::ResourceExt;
 use litek8s_crds::detection::{in_prefix, is_host_part};
 use litek8s_crds::{ServicePorts, VipService, names};
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 
 use super::history::History;
 use super::network::Network;
@@ -20,7 +20,6 @@ use crate::vip::refusal::Refusal;
 
 /// A Service that asks for VIPs and is not being deleted.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Service {
     pub(crate) key: VipService,
     pub(crate) uid: String,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use litek8s_crds::names;
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

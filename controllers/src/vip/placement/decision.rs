@@ -14,7 +14,6 @@ use crate::vip::inputs::Freed;
 
 /// The whole result of a decision.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Plan {
     /// The actions, reports and Events.
     pub decision: Decision,

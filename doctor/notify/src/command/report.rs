@@ -5,8 +5,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
+use litek8s_command::output::{Format, columns, describe_age, printable};
 use litek8s_crds::notification::{READY, Silence};
-use litek8s_daemon::output::{Format, columns, describe_age, printable};
 
 use crate::object::{Notification, Spec};
 use crate::silence::{is_active, is_silenced};

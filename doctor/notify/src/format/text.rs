@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use litek8s_daemon::output::describe_age;
+use litek8s_command::output::describe_age;
 
 use crate::checks::{cut, shorten};
 use crate::status::{Change, Message, Problem, Severity};

@@ -14,7 +14,7 @@ use kube::client::Body;
 use kube::core::{Request, Status};
 use kube::runtime::watcher::Event;
 use litek8s_daemon::backoff::jitter;
-use litek8s_watch_protocol::{
+use litek8s_protocol::watch::{
     CATCH_UP_HEADER, DELTA_EVENT, HISTORY_HEADER, KEEPALIVE_HEADER, NODE_VIEW_HEADER,
     OMIT_MANAGED_FIELDS_HEADER,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use http::HeaderValue;
-use litek8s_watch_protocol::{Delta, TrimmedNode};
+use litek8s_protocol::watch::{Delta, TrimmedNode};
 use serde::Deserialize;
 
 /// The `resourceVersion` of every Node but the agent's own. No server accepts it, so an update with such a Node fails

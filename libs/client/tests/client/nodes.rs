@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Change, Selector, Subscription};
-use litek8s_watch_protocol::{
+use litek8s_protocol::watch::{
     DELTA_EVENT, Delta, KEEPALIVE_HEADER, NODE_VIEW_HEADER, OMIT_MANAGED_FIELDS_HEADER, TrimmedNode,
 };
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use litek8s_client::{Client, Selector, Subscription};
-use litek8s_watch_protocol::CATCH_UP_HEADER;
+use litek8s_protocol::watch::CATCH_UP_HEADER;
 use serde_json::json;
 
 use super::server::{Server, eventually};

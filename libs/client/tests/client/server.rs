@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use litek8s_daemon::pki::{Authority, Leaf, Usage};
-use litek8s_watch_protocol::HISTORY_HEADER;
+use litek8s_protocol::watch::HISTORY_HEADER;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};

@@ -10,7 +10,6 @@ use prometheus_client::registry::Registry;
 
 /// Why a connection was closed against the will of its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reason {
     /// The listener was at its limit with authenticated connections.
     Full,

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
-use litek8s_reachability::{Peer, PeerState};
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::reachability::{Peer, PeerState};
 use serde_json::json;
 
 use super::*;

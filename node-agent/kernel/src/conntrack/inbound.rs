@@ -12,7 +12,6 @@ const OPEN_STATES: std::ops::RangeInclusive<u8> = 2..=6;
 
 /// A TCP connection as its client sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct InboundConnection {
     /// Who began it.
     pub client: SocketAddr,

@@ -22,7 +22,6 @@ const SOURCE_NAT: u32 = 0x10;
 
 /// A tracked connection between its real ends: before source NAT, and after destination NAT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Connection {
     /// The number of its IP protocol.
     pub protocol: u8,
@@ -48,7 +47,6 @@ pub struct Connection {
 
 /// What to do with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Review {
     /// Nothing.
     Keep,

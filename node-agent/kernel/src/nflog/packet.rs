@@ -6,7 +6,6 @@ use litek8s_nft::protocol;
 
 /// The headers of a logged packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoggedPacket {
     /// The chain that logged it.
     pub chain: String,

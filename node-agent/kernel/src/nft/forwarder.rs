@@ -92,7 +92,6 @@ impl From<FrameForwarder> for ManagedTable {
 /// With `br_netfilter`, IP's prerouting hook sees a frame before the bridge's ingress hook does. The node would take the
 /// segment for its own, and drop it or translate it to a pod. An untracked segment arrives unchanged.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct BridgeExemption;
 
 impl BridgeExemption {

@@ -8,7 +8,6 @@ use litek8s_plan::{Family, RouteKey};
 
 /// Everything of one routing protocol number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Routing {
     /// The link.
     pub vxlan: Option<Vxlan>,
@@ -20,7 +19,6 @@ pub struct Routing {
 
 /// A VXLAN link with loose reverse path filtering. It accepts every sender, so its owner has to filter the port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Vxlan {
     /// The UDP port, on all nodes. That of an existing link is not changed.
     pub port: u16,
@@ -43,7 +41,6 @@ impl Vxlan {
 
 /// A routing policy rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct PolicyRule {
     /// The family of its packets.
     pub family: Family,
@@ -72,7 +69,6 @@ impl PolicyRule {
 
 /// The action of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum PolicyAction {
     /// Uses this table, if it has a route.
     Lookup(u32),
@@ -86,7 +82,6 @@ pub enum PolicyAction {
 
 /// Where a route leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PolicyRoute {
     /// To the next rule.
     Throw,

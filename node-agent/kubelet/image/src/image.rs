@@ -111,7 +111,6 @@ impl Image {
 
 /// What an image has at a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ImageEntry {
     /// Nothing.
     Absent,

@@ -33,7 +33,6 @@ const ALSO_LOCAL: [Code; 3] = [Code::Unknown, Code::Internal, Code::OutOfRange];
 /// A failed call. It reads as in Go, which is what users search for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("rpc error: code = {code:?} desc = {message}")]
-#[non_exhaustive]
 pub struct CallError {
     /// The gRPC status code.
     pub code: Code,

@@ -5,6 +5,8 @@
 //! sockets (inotify on plugins_registry) ─► registration (one task a socket) ─► Handler
 //! ```
 
+pub mod csi;
+pub mod devices;
 mod grpc;
 mod registration;
 mod server;

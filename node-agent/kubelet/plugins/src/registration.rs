@@ -40,7 +40,6 @@ pub(crate) struct RegistrationStatus {
 
 /// What a plugin says of itself. None of it has been checked.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Plugin {
     /// `CSIPlugin`, `DevicePlugin` or `DRAPlugin`.
     pub kind: String,

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 
-use litek8s_backup::repository::{
+use litek8s_protocol::backup::repository::{
     CA, PASSWORD, REST_PASSWORD, REST_USERNAME, S3_KEY, S3_KEY_ID, S3_REGION, S3_TOKEN, SSH_KEY,
     SSH_KNOWN_HOSTS,
 };
-use litek8s_backup::{Failure, Reason, Repository};
+use litek8s_protocol::backup::{Failure, Reason, Repository};
 use rustix::fs::{MemfdFlags, Mode, fchmod, memfd_create};
 
 /// ssh uses nothing of the machine's own configuration, and asks no question.

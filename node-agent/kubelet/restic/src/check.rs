@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use litek8s_backup::snapshot::claim_path;
-use litek8s_backup::{Failure, Reason, name_some};
+use litek8s_protocol::backup::snapshot::claim_path;
+use litek8s_protocol::backup::{Failure, Reason, name_some};
 
 use crate::restic::Restic;
 

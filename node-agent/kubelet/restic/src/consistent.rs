@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
-use litek8s_backup::{Exclusions, Failure, Phase, Progress, Reason, Saved, Tags};
+use litek8s_protocol::backup::{Exclusions, Failure, Phase, Progress, Reason, Saved, Tags};
 use litek8s_volume::changes::{Tree, Writers};
 use litek8s_volume::mirror::Mirror;
 

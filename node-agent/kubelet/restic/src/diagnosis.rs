@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use litek8s_backup::{Failure, Reason};
+use litek8s_protocol::backup::{Failure, Reason};
 use serde_json::Value;
 
 use crate::access::Access;

@@ -4,7 +4,7 @@
 use std::fs::File;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use litek8s_backup::{Failure, Reason, Snapshot, Tags, snapshot};
+use litek8s_protocol::backup::{Failure, Reason, Snapshot, Tags, snapshot};
 use serde::Deserialize;
 
 use crate::diagnosis::Diagnosis;

@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use litek8s_backup::{Damage, Failure, Reason, Repair};
+use litek8s_protocol::backup::{Damage, Failure, Reason, Repair};
 
 use crate::check::Ids;
 use crate::operations::MAX_IDS;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_backup::{Failure, Reason, Repository};
+use litek8s_protocol::backup::{Failure, Reason, Repository};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::ffi::OsStr;
 use std::path::Path;
 
-use litek8s_backup::{Failure, Phase, Progress, Reason};
+use litek8s_protocol::backup::{Failure, Phase, Progress, Reason};
 use serde::Deserialize;
 
 use crate::restic::Restic;

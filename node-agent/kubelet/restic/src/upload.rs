@@ -7,8 +7,8 @@
 
 use std::path::Path;
 
-use litek8s_backup::snapshot::SERVER_PATH;
-use litek8s_backup::{Failure, Reason, Tags};
+use litek8s_protocol::backup::snapshot::SERVER_PATH;
+use litek8s_protocol::backup::{Failure, Reason, Tags};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -18,7 +18,6 @@ const ABI: &str = "/etc/apparmor.d/abi/3.0";
 
 /// The AppArmor profile of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AppArmor {
     /// `RuntimeDefault` on a host that can load profiles, else none.
     #[default]

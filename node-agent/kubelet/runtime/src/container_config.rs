@@ -9,7 +9,6 @@ use crate::{AppArmor, ContainerSpec};
 
 /// A container. Make it from its [`ContainerSpec`], and then set the other fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ContainerConfig {
     /// Its process, files, privileges and limits.
     pub spec: ContainerSpec,
@@ -38,7 +37,6 @@ impl From<ContainerSpec> for ContainerConfig {
 /// A device of the host, for which a container gets a node and a rule in its cgroup. The node has the mode and the
 /// owner that it has on the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Device {
     /// A block or character device, a directory of such, or a link to either.
     pub source: PathBuf,

@@ -6,7 +6,6 @@ use crate::SandboxSpec;
 
 /// A sandbox. Make it from its [`SandboxSpec`], and then set the other fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SandboxConfig {
     /// Whether containers share a user namespace of their own, with the IDs 0 to 65535, and get their mounts idmapped.
     /// It excludes the host's network, IPC and PID namespaces.

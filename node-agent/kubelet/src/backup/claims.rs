@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use litek8s_backup::{Backup, Claim, Failure, Progress, Reason, Saved};
+use litek8s_protocol::backup::{Backup, Claim, Failure, Progress, Reason, Saved};
 use litek8s_restic::{Restic, Source, WhileFrozen, Workload};
 use tokio::runtime;
 

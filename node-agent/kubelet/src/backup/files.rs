@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use litek8s_backup::snapshot::SERVER_PATH;
-use litek8s_backup::{Failure, Reason};
+use litek8s_protocol::backup::snapshot::SERVER_PATH;
+use litek8s_protocol::backup::{Failure, Reason};
 use litek8s_volume::remove::{self, Mounts};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use litek8s_backup::{Failure, Reason, Task};
 use litek8s_daemon::files::{private_directory, write_private};
+use litek8s_protocol::backup::{Failure, Reason, Task};
 use litek8s_restic::Restic;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -156,7 +156,7 @@ fn hostname(host: &Host, lane: &str) -> String {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use litek8s_backup::{Backup, Claim};
+    use litek8s_protocol::backup::{Backup, Claim};
 
     use super::*;
 

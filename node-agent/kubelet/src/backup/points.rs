@@ -1,5 +1,5 @@
-//! Answers the requests of `litek8s restore` about single files ([`litek8s_backup::files`]) and about the copies on this node
-//! ([`litek8s_backup::copies`]).
+//! Answers the requests of `litek8s restore` about single files ([`litek8s_protocol::backup::files`]) and about the copies on this node
+//! ([`litek8s_protocol::backup::copies`]).
 //!
 //! The work on files has a thread of its own, with a bounded queue to the network. It is not one of the runtime's, for which the
 //! agent's exit would wait.
@@ -18,8 +18,8 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::StatusCode;
-use litek8s_backup::files::{self, Action, Event, Request, Summary};
-use litek8s_backup::{Failure, Reason, copies};
+use litek8s_protocol::backup::files::{self, Action, Event, Request, Summary};
+use litek8s_protocol::backup::{Failure, Reason, copies};
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_backup::{Failure, Job, Outcome, Phase, Progress, Reason, Saved, Task};
+use litek8s_protocol::backup::{Failure, Job, Outcome, Phase, Progress, Reason, Saved, Task};
 use litek8s_restic::Restic;
 use tokio::runtime;
 use tokio::sync::oneshot;

@@ -10,9 +10,9 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use kube::ResourceExt;
 use litek8s_client::Condition;
-use litek8s_daemon::output::describe_size;
+use litek8s_command::output::describe_size;
 use litek8s_podspec::claim_name;
-use litek8s_podspec::local_path::inventory::{VOLUME_PRESSURE, claim_of};
+use litek8s_protocol::local_path::inventory::{VOLUME_PRESSURE, claim_of};
 
 use super::Signal;
 use super::forecast::step;

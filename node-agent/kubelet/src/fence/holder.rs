@@ -12,7 +12,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use litek8s_pod_worker::Record;
-use litek8s_podspec::fence::{self, CONDITION_FENCED, LEASE_DURATION, RELEASE_DELAY, WATCHDOG_TIMEOUT};
+use litek8s_protocol::fence::{self, CONDITION_FENCED, LEASE_DURATION, RELEASE_DELAY, WATCHDOG_TIMEOUT};
 use litek8s_runtime::{BootTime, Lease, RuntimeError, Sandbox};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};

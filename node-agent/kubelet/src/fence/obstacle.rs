@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kube::ResourceExt;
-use litek8s_podspec::fence::{ANNOTATION_FENCE, is_replaceable};
+use litek8s_protocol::fence::{ANNOTATION_FENCE, is_replaceable};
 
 use crate::host::Host;
 use crate::offline::names_one_node;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use k8s_openapi::jiff::Timestamp;
-use litek8s_daemon::output::{Output, columns, describe_age, describe_size, print};
+use litek8s_command::output::{Output, columns, describe_age, describe_size, print};
 use litek8s_daemon::{eprint, eprintln};
 use litek8s_image::{ImageSummary, ImportOptions, Limits, Progress, Reference, Removal, Store, StoreError};
 use serde::Serialize;

@@ -4,7 +4,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use litek8s_client::Change;
 use litek8s_podspec::claim_name;
-use litek8s_podspec::peer::{Grant, Purpose};
+use litek8s_protocol::peer::{Grant, Purpose};
 use litek8s_volume::archive::mirror;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use litek8s_daemon::message::readable;
 use litek8s_daemon::tls::ServerVerifier;
 use litek8s_daemon::{pki, socket};
-use litek8s_podspec::peer::Ticket;
+use litek8s_protocol::peer::Ticket;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use aws_lc_rs::digest::{Context, SHA256};
-use litek8s_daemon::output::describe_size;
+use litek8s_command::output::describe_size;
 use litek8s_daemon::pki::hex;
 use litek8s_daemon::{files, mounts};
-use litek8s_podspec::local_path::is_absolute;
+use litek8s_protocol::local_path::is_absolute;
 use serde::Serialize;
 
 use crate::disk::entries;

@@ -12,7 +12,7 @@ use http::Request;
 use http::header::{CONNECTION, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use litek8s_podspec::peer::Ticket;
+use litek8s_protocol::peer::Ticket;
 use rustls::StreamOwned;
 use tokio_rustls::TlsStream;
 

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use http::Request;
-use litek8s_backup::{Failure, Reason};
-use litek8s_podspec::peer::Ticket;
+use litek8s_protocol::backup::{Failure, Reason};
+use litek8s_protocol::peer::Ticket;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

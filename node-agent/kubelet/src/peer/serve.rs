@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use litek8s_daemon::connections::Slot;
-use litek8s_podspec::peer::Purpose;
+use litek8s_protocol::peer::Purpose;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::{StartHandshake, TlsStream};

@@ -144,7 +144,7 @@ async fn another_node_only_adds_whole_files_and_learns_why_it_cannot() {
 
     let remote = RemoteRepository::open(&writer).await.unwrap();
     assert_eq!(code(&writer, &format!("POST /data/{id}"), 1 << 60, "").await, 507);
-    assert_eq!(remote.failed().await.reason, litek8s_backup::Reason::Full);
+    assert_eq!(remote.failed().await.reason, litek8s_protocol::backup::Reason::Full);
     std::fs::rename(&path, root.path().join("unmounted")).unwrap();
     assert_eq!(code(&reader, &format!("POST /locks/{id}"), 4, "rows").await, 503);
     assert!(!path.exists());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use litek8s_daemon::pki::{hex, sha256_fingerprint};
-use litek8s_podspec::peer::Grant;
+use litek8s_protocol::peer::Grant;
 use tokio::time::Instant;
 
 /// A ticket ends when it has not been used for this long.
@@ -94,7 +94,7 @@ impl Tickets {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_podspec::peer::Purpose;
+    use litek8s_protocol::peer::Purpose;
 
     use super::*;
 

@@ -43,9 +43,10 @@ async fn stop_in_stages(state_dir: &Path, stages: &Stages) -> anyhow::Result<()>
     }
     tracing::info!(pods = sandboxes.len(), "stopping the pods with their grace periods");
     let directory = state_dir.to_owned();
-    let (pods, csi_pods) =
-        spawn_blocking(move || (load(&directory, sandboxes), litek8s_csi::pods_with_volumes(&directory)))
-            .await?;
+    let (pods, csi_pods) = spawn_blocking(move || {
+        (load(&directory, sandboxes), litek8s_plugins::csi::pods_with_volumes(&directory))
+    })
+    .await?;
     let stop = |group: Group, grace_period: Duration| {
         let members = pods.iter().filter(|it| Group::of(&it.pod, stages, &csi_pods) == group);
         join_all(members.map(|it| it.stop_within(grace_period)).collect::<Vec<_>>())
@@ -59,7 +60,7 @@ async fn stop_in_stages(state_dir: &Path, stages: &Stages) -> anyhow::Result<()>
         let directory = state_dir.to_owned();
         let unmount = spawn_blocking(move || {
             let root = Root::last_used(&directory).ok()??;
-            litek8s_csi::cleanup(&root.path, &directory).ok()
+            litek8s_plugins::csi::cleanup(&root.path, &directory).ok()
         });
         drop(timeout(UNMOUNT_TIMEOUT, unmount).await);
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::{Api, ResourceExt};
 use litek8s_client::Client;
-use litek8s_podspec::{claim_name, local_path, matches_node_selector};
+use litek8s_podspec::{claim_name, matches_node_selector};
+use litek8s_protocol::local_path;
 use litek8s_volume::local::LocalMount;
 
 use super::backing::{Backing, absolute};

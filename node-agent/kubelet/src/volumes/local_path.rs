@@ -1,5 +1,5 @@
 //! The node's side of the `local-path` class: it announces its directories, and deletes volumes when the server asks.
-//! Both go through annotations of its own Node ([`litek8s_podspec::local_path`]). A volume's directory is made by the
+//! Both go through annotations of its own Node ([`litek8s_protocol::local_path`]). A volume's directory is made by the
 //! first pod that mounts it.
 
 mod mount;
@@ -18,9 +18,11 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use litek8s_client::{Backoff, Client};
-use litek8s_podspec::local_path::inventory::{GENERATION_PREFIX, Generation, INVENTORY, Inventory};
-use litek8s_podspec::local_path::transfer::Location;
-use litek8s_podspec::local_path::{DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, RESTORE_PREFIX, TRASH};
+use litek8s_protocol::local_path::inventory::{GENERATION_PREFIX, Generation, INVENTORY, Inventory};
+use litek8s_protocol::local_path::transfer::Location;
+use litek8s_protocol::local_path::{
+    DELETE_PREFIX, DELETED, DELETED_PREFIX, DIRECTORY, RESTORE_PREFIX, TRASH,
+};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;

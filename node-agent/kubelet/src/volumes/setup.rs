@@ -56,7 +56,7 @@ impl PodVolumes {
                 step = steps.next() => match step {
                     None => return result,
                     Some(Ok(())) => None,
-                    Some(Err(error)) if error.reason == litek8s_csi::Error::ATTACHMENT_LIMIT => return Err(error),
+                    Some(Err(error)) if error.reason == litek8s_plugins::csi::Error::ATTACHMENT_LIMIT => return Err(error),
                     Some(Err(error)) => {
                         result = Err(error.clone());
                         unreported.replace(error)
@@ -172,7 +172,7 @@ impl PodVolumes {
     ) -> Result<MountedVolume, VolumeError> {
         let cause = "the node cannot use its --kubelet-root-dir: fix the error in the agent's log, and restart the agent";
         let csi = self.csi.as_ref().ok_or_else(|| VolumeError::setup(&volume.name, cause))?;
-        let litek8s_csi::Mounted { path, read_only, block, .. } =
+        let litek8s_plugins::csi::Mounted { path, read_only, block, .. } =
             csi.mount(pod, volume, persistent, &self.recovered).await?;
         Ok(MountedVolume { path, read_only, block, projected: false })
     }

@@ -47,11 +47,12 @@ pub(crate) struct VolumeStats {
     pub(crate) abnormal: Option<bool>,
 }
 
-impl From<litek8s_csi::VolumeStats> for VolumeStats {
+impl From<litek8s_plugins::csi::VolumeStats> for VolumeStats {
     fn from(
-        litek8s_csi::VolumeStats { name, claim, bytes, inodes, abnormal, .. }: litek8s_csi::VolumeStats,
+        litek8s_plugins::csi::VolumeStats { name, claim, bytes, inodes, abnormal, .. }: litek8s_plugins::csi::VolumeStats,
     ) -> Self {
-        let amounts = |litek8s_csi::Usage { total, used, available, .. }| Amounts { total, used, available };
+        let amounts =
+            |litek8s_plugins::csi::Usage { total, used, available, .. }| Amounts { total, used, available };
         Self { name, claim, bytes: bytes.map(amounts), inodes: inodes.map(amounts), abnormal }
     }
 }

@@ -407,7 +407,8 @@ fn after_a_reboot_a_pod_gets_all_it_had_without_the_api() {
         let claim =
             json!({"metadata": {"uid": "1"}, "spec": {"volumeName": "pvc-1"}, "status": {"phase": "Bound"}});
         server.put("persistentvolumeclaims", "data", claim);
-        let metadata = json!({"name": "pvc-1", "annotations": {litek8s_podspec::local_path::NODE: "node-1"}});
+        let metadata =
+            json!({"name": "pvc-1", "annotations": {litek8s_protocol::local_path::NODE: "node-1"}});
         let spec = json!({"claimRef": {"uid": "1"}, "local": {"path": data}});
         server.put("persistentvolumes", "pvc-1", json!({"metadata": metadata, "spec": spec}));
         let sources = json!([{"secret": {"name": "login"}}, {"serviceAccountToken": {"path": "token"}}]);
@@ -586,7 +587,7 @@ fn the_root_is_used_on_a_full_disk_and_recorded_when_there_is_room() {
         litek8s_volume::mount::tmpfs(&state, Some(64 << 10), 0o700, None).unwrap();
         fs::write(state.join("filler"), vec![1; 128 << 10]).unwrap_err();
         let plugins = Plugins::open(&Server::default().client(), &state, &root).unwrap();
-        let devices = litek8s_devices::Manager::open(&state, "boot".to_owned());
+        let devices = litek8s_plugins::devices::Manager::open(&state, "boot".to_owned());
         let mut running = Box::pin(plugins.run(&state, &devices, Vec::new));
         assert!(futures::poll!(&mut running).is_pending() && Root::load(&state).unwrap().is_none());
 

@@ -71,7 +71,7 @@ impl Worker {
                 node.fence.volumes().await;
                 drop(node.host.freezes.begin_start(&node.pod).await);
                 Done::from(match node.set_up_volumes().await {
-                    Err(failure) if failure.reason == litek8s_csi::Error::ATTACHMENT_LIMIT => {
+                    Err(failure) if failure.reason == litek8s_plugins::csi::Error::ATTACHMENT_LIMIT => {
                         Event::Kill(Kill { failure, max_grace_period: None, disruption: false })
                     }
                     result => Event::VolumesReady(result),

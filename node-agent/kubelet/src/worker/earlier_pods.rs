@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_podspec::fence::is_acknowledged;
+use litek8s_protocol::fence::is_acknowledged;
 use tokio::sync::watch;
 
 use super::{Desired, Source};

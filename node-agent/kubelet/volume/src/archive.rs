@@ -23,7 +23,6 @@ use format::{Reader, Record, Size, Writer};
 
 /// What a receiver has done, in bytes of content, for another thread to report.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Counters {
     /// The sender's estimate.
     pub total: AtomicU64,

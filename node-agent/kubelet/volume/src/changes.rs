@@ -36,7 +36,6 @@ pub struct Tree {
 
 /// Whether the tree may change during a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Writers {
     /// A file that vanishes is left to the next scan.
     Running,

@@ -25,7 +25,6 @@ pub struct Surroundings {
 
 /// Where the address is from which a peer's packets arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Locality {
     /// On a link of this node, and the peer's own.
     OnLink,

@@ -17,7 +17,6 @@ pub use filter::ExternalFilter;
 
 /// A peer that is no node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct External {
     /// The name of its MeshPeer.
     pub name: String,

@@ -23,7 +23,6 @@ const SEQUENCES: std::ops::Range<u64> = 1 << 46..1 << 47;
 
 /// A way to a neighbour's pods without WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lane {
     /// This node's pod network.
     pub own: IpNet,

@@ -29,7 +29,6 @@ const PROBE_TYPES: [(Family, u8); 4] =
 
 /// The inputs of the table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RoutedFilter {
     /// The pod networks that are guarded.
     pub pods: Vec<IpNet>,

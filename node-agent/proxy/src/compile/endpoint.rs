@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::discovery::v1::{self, EndpointHints};
-use litek8s_reachability::PeerState;
+use litek8s_protocol::reachability::PeerState;
 
 use super::NodeFacts;
 use crate::ranking::{Holder, Observations, Rank};

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use k8s_openapi::api::discovery::v1::{EndpointHints, EndpointSlice};
 use kube::ResourceExt;
 use litek8s_nft::Family;
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
 
 use super::endpoint::{Endpoint, Probing, State};
 use super::{NodeFacts, is_unicast, port_number};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use litek8s_daemon::metrics::Metrics;
 use litek8s_kernel::review_connections;
-use litek8s_reachability::PeerState;
+use litek8s_protocol::reachability::PeerState;
 use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::discovery::v1::Endpoint;
 use litek8s_client::Change;
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 
 use super::{Index, Input};
 use crate::checkpoint::{Saved, VERSION};

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream, SelectAll};
 use k8s_openapi::api::core::v1::Service;
 use litek8s_client::{Change, Client, Object, Selector, Subscription};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::{mpsc, watch};
 
 use crate::index::Event;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
 use litek8s_client::{Change, Client, Selector};
-use litek8s_podspec::failover::CONDITION_REACHABLE;
 use litek8s_podspec::is_terminal;
+use litek8s_protocol::failover::CONDITION_REACHABLE;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::ResourceExt;
 use litek8s_crds::{Probe, ProbeKind};
-use litek8s_reachability::{PeerState, Reachability};
+use litek8s_protocol::reachability::{PeerState, Reachability};
 
 /// One probe for each such Service, of its first TCP port.
 pub(super) fn targets(

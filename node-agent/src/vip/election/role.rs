@@ -1,7 +1,7 @@
 //! Whether this node holds one VIP, and how long it waits before it takes it. Pure.
 
 use litek8s_liveness::probes::rounds_in;
-use litek8s_reachability::{PeerState, Reachability};
+use litek8s_protocol::reachability::{PeerState, Reachability};
 
 use crate::probe_results::Round;
 use crate::vip::candidates::{Candidate, OtherNode};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use litek8s_crds::VipPlacement;
-use litek8s_reachability::{Peer, PeerState};
+use litek8s_protocol::reachability::{Peer, PeerState};
 use serde_json::json;
 
 use super::*;

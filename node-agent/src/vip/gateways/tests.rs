@@ -152,7 +152,7 @@ fn a_hop_on_the_lan_ends_only_when_its_node_is_absent() {
     ] {
         let mut hops =
             Ways::from([(pod, Ok(NextHop { gateway: pod, interface: interface.into(), source: pod }))]);
-        let peer = litek8s_reachability::Peer::new(state, std::time::Instant::now(), true);
+        let peer = litek8s_protocol::reachability::Peer::new(state, std::time::Instant::now(), true);
         let view = [("n2".to_owned(), peer)].into_iter().collect();
         avoid_unreachable(&mut hops, &[(pod, "n2".to_owned())].into(), &view);
         assert_eq!(hops[&pod].is_ok(), is_used, "{interface} {state:?}");

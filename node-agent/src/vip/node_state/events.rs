@@ -8,7 +8,7 @@ use std::time::Duration;
 use litek8s_crds::v1::VipGateway;
 use litek8s_crds::{ObservedNetwork, VipAddress, VipConfig, VipGuard, VipPlacement, VipRoute};
 use litek8s_plan::Mac;
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

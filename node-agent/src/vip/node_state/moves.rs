@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use litek8s_crds::VipPlacement;
 use litek8s_liveness::probes::{ABSENCE_DELAY, QUIET_PERIOD};
 use litek8s_plan::Observed;
-use litek8s_reachability::{PeerState, Reachability};
+use litek8s_protocol::reachability::{PeerState, Reachability};
 use tokio::time::Instant;
 
 use super::NodeState;

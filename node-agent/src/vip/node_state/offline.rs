@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use litek8s_crds::Takeovers;
 use litek8s_plan::{Facts, Mac, Observed};
-use litek8s_reachability::Reachability;
+use litek8s_protocol::reachability::Reachability;
 use tokio::time::Instant;
 
 use super::NodeState;

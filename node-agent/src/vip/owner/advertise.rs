@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use litek8s_plan::{Observed, Plan};
-use litek8s_reachability::PeerState;
+use litek8s_protocol::reachability::PeerState;
 use tokio::time::Instant;
 
 use super::Owner;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_podspec::local_path::transfer::{AHEAD, RENEW_TIMEOUT, RENEWED, STARTED, TARGET};
+use litek8s_protocol::local_path::transfer::{AHEAD, RENEW_TIMEOUT, RENEWED, STARTED, TARGET};
 use serde_json::json;
 
 use crate::storage::Volume;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use litek8s_podspec::local_path::inventory::{PREDECESSORS, START_EMPTY};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::local_path::inventory::{PREDECESSORS, START_EMPTY};
+use litek8s_protocol::local_path::transfer::Location;
 
 use super::reclaim::location;
 use crate::binder::Binder;

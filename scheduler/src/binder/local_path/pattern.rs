@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use litek8s_podspec::local_path::provisioned_for;
+use litek8s_protocol::local_path::provisioned_for;
 
 use crate::storage::Claim;
 

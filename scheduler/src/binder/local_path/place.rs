@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use litek8s_podspec::local_path::{self, provisioned_for};
+use litek8s_protocol::local_path::{self, provisioned_for};
 
 use super::{node_of, pattern};
 use crate::node::NodeInfo;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use litek8s_podspec::local_path::inventory::{GENERATION, GENERATION_PREFIX, Generation};
-use litek8s_podspec::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
-use litek8s_podspec::local_path::{
+use litek8s_protocol::local_path::inventory::{GENERATION, GENERATION_PREFIX, Generation};
+use litek8s_protocol::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
+use litek8s_protocol::local_path::{
     CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, LINK, RESTORE_PREFIX,
 };
 use serde_json::{Map, Value, json};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use litek8s_liveness::Timeouts;
 use litek8s_liveness::heartbeat::Heartbeat;
 use litek8s_machinery::object::{condition, metadata};
-use litek8s_podspec::failover::{
+use litek8s_protocol::failover::{
     ANNOTATION_ABSENT_PEERS, ANNOTATION_CUT_OFF_ENDPOINTS, ANNOTATION_LAN_PEERS,
     ANNOTATION_UNREACHABLE_PEERS, CONDITION_REACHABLE,
 };

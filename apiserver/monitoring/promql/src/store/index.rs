@@ -17,7 +17,6 @@ const SERIES_BYTES: usize = 2 * size_of::<(Arc<str>, Chunk)>();
 
 /// What a target says about a metric.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Metadata {
     /// `counter`, `gauge`, `histogram` and so on; empty if it is unknown.
     pub kind: String,

@@ -1,6 +1,6 @@
 //! The matrix of a cluster that exists only as objects.
 
-use litek8s_inspect::{Update, request};
+use litek8s_doctor::inspect::{Update, request};
 use serde_json::{Value, json};
 
 use super::*;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_backup::snapshot::claim_path;
-use litek8s_backup::{Failure, Phase, Progress, Reason, Saved};
+use litek8s_protocol::backup::snapshot::claim_path;
+use litek8s_protocol::backup::{Failure, Phase, Progress, Reason, Saved};
 use litek8s_volume::changes::{self, Baseline, Entry, Writers};
 use litek8s_volume::mirror::Mirror;
 

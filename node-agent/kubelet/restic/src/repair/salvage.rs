@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use litek8s_backup::{Failure, Reason};
+use litek8s_protocol::backup::{Failure, Reason};
 use rustix::io::Errno;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

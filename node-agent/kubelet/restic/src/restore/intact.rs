@@ -10,8 +10,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use litek8s_backup::files::Paths;
-use litek8s_backup::{Failure, Progress, Reason};
+use litek8s_protocol::backup::files::Paths;
+use litek8s_protocol::backup::{Failure, Progress, Reason};
 use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::tree::Tree;
 use serde::Deserialize;

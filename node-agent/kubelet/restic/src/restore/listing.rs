@@ -1,8 +1,8 @@
 //! Lists the files of a snapshot as restic prints them, so that their number costs no memory.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use litek8s_backup::Failure;
-use litek8s_backup::files::{Entry, Kind};
+use litek8s_protocol::backup::Failure;
+use litek8s_protocol::backup::files::{Entry, Kind};
 use serde::Deserialize;
 
 use super::Selection;

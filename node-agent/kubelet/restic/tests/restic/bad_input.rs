@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use litek8s_backup::{Failure, Reason};
+use litek8s_protocol::backup::{Failure, Reason};
 
 use super::{Fixture, restic};
 
@@ -33,7 +33,7 @@ mod long {
     use std::process::Stdio;
     use std::time::Duration;
 
-    use litek8s_backup::Reason;
+    use litek8s_protocol::backup::Reason;
     use nix::sched::{CloneFlags, unshare};
     use rustix::mount::{MountPropagationFlags, mount_change};
     use tokio_util::sync::CancellationToken;

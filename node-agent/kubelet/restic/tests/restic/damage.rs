@@ -3,7 +3,7 @@
 mod long {
     use std::cell::Cell;
 
-    use litek8s_backup::{Damage, Repair};
+    use litek8s_protocol::backup::{Damage, Repair};
 
     use crate::{DESCRIBE, Fixture};
 

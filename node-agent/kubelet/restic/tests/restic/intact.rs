@@ -1,7 +1,7 @@
 //! A damaged snapshot gives its intact files, and names the others.
 
-use litek8s_backup::Repair;
-use litek8s_backup::files::Kind;
+use litek8s_protocol::backup::Repair;
+use litek8s_protocol::backup::files::Kind;
 use litek8s_restic::Selection;
 
 use super::Fixture;
@@ -31,7 +31,7 @@ fn a_selection_is_literal_and_damage_costs_only_the_affected_files() {
     let snapshot = fixture.back_up(&mut |_| ()).unwrap().snapshot;
     assert_eq!(restore(&fixture, &snapshot, &[r"a[1]*/b\c"]), (vec![], "./a[1]*/b\\c\n".to_owned()));
     let (paths, mut listed) = (["a[1]*".to_owned()], Vec::new());
-    let mut note = |entry: litek8s_backup::files::Entry| {
+    let mut note = |entry: litek8s_protocol::backup::files::Entry| {
         listed.push((entry.path, entry.kind, entry.size));
         Ok(())
     };

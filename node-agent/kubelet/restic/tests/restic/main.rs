@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use litek8s_backup::repository::PASSWORD;
-use litek8s_backup::{Failure, Progress, Repository, Saved, Tags};
+use litek8s_protocol::backup::repository::PASSWORD;
+use litek8s_protocol::backup::{Failure, Progress, Repository, Saved, Tags};
 use litek8s_restic::{Restic, Source, WhileFrozen, Workload};
 use litek8s_volume::changes::CLOCK_TICK;
 

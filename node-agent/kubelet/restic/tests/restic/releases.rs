@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use litek8s_backup::{Snapshot, Tags};
+use litek8s_protocol::backup::{Snapshot, Tags};
 use serde_json::Value;
 
 use super::restic;

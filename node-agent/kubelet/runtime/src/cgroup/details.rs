@@ -12,7 +12,6 @@ const NANOS_PER_TICK: u64 = 10_000_000;
 
 /// The counters of a cgroup beyond its [`Usage`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UsageDetails {
     /// The cgroup's path.
     pub cgroup: String,
@@ -48,7 +47,6 @@ pub struct UsageDetails {
 
 /// What a cgroup has read from and written to one block device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeviceIo {
     /// Read operations.
     pub reads: u64,

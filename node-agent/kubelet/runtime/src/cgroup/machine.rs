@@ -8,7 +8,6 @@ use crate::error::Result;
 
 /// What a node may use of its host. `None` is all of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MachineLimits {
     /// Only a limit below the host's memory.
     pub memory_bytes: Option<u64>,

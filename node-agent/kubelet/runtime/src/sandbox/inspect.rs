@@ -19,7 +19,6 @@ const LISTEN: &str = "0A";
 
 /// The settings of a running container. It has the values of Secrets, so it is not `Debug`.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct StartedWith {
     /// The environment, by name.
     pub variables: BTreeMap<String, String>,

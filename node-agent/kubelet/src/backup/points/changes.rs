@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use k8s_openapi::jiff::SignedDuration;
-use litek8s_backup::files::{Changes, Entry, Kind, MAX_PATHS};
+use litek8s_protocol::backup::files::{Changes, Entry, Kind, MAX_PATHS};
 use litek8s_volume::usage::Usage;
 
 use crate::volumes::local_path::restore::room_for;

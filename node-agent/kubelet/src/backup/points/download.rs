@@ -9,8 +9,8 @@ use std::path::Path;
 use anyhow::anyhow;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_backup::files::{Entry, Event, Kind, Paths, Summary};
-use litek8s_backup::{Failure, Reason};
+use litek8s_protocol::backup::files::{Entry, Event, Kind, Paths, Summary};
+use litek8s_protocol::backup::{Failure, Reason};
 use litek8s_volume::tree::Tree;
 
 use super::Events;

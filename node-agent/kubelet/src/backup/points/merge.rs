@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Context;
-use litek8s_backup::files::{Destination, Event, Summary};
-use litek8s_backup::{Failure, Reason};
 use litek8s_daemon::files;
+use litek8s_protocol::backup::files::{Destination, Event, Summary};
+use litek8s_protocol::backup::{Failure, Reason};
 use litek8s_volume::tree::Tree;
 
 use super::Events;

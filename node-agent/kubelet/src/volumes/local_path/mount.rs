@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::ResourceExt;
-use litek8s_podspec::local_path::inventory::{Generation, PREDECESSORS};
-use litek8s_podspec::local_path::{CREATED, LINK};
+use litek8s_protocol::local_path::inventory::{Generation, PREDECESSORS};
+use litek8s_protocol::local_path::{CREATED, LINK};
 
 use super::store::{Missing, Store};
 
@@ -132,8 +132,8 @@ mod tests {
     use std::fs;
     use std::time::{Duration, SystemTime};
 
-    use litek8s_podspec::local_path::NODE;
-    use litek8s_podspec::local_path::inventory::GENERATION;
+    use litek8s_protocol::local_path::NODE;
+    use litek8s_protocol::local_path::inventory::GENERATION;
     use serde_json::{Value, from_value, json};
 
     use super::*;

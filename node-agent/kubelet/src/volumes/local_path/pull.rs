@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
-use litek8s_podspec::local_path::transfer::{Pull, PullStatus, Step};
+use litek8s_protocol::local_path::transfer::{Pull, PullStatus, Step};
 use litek8s_volume::archive::Counters;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};

@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use litek8s_backup::files::Paths;
-use litek8s_backup::{Failure, Progress, Reason, Restore};
+use litek8s_protocol::backup::files::Paths;
+use litek8s_protocol::backup::{Failure, Progress, Reason, Restore};
 use litek8s_restic::{Restic, Selection};
 use litek8s_volume::usage::Usage;
 

@@ -27,7 +27,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use litek8s_client::local_volumes::Directory;
 use litek8s_daemon::{files, mounts};
-use litek8s_podspec::local_path::provisioned_for;
+use litek8s_protocol::local_path::provisioned_for;
 use litek8s_volume::remove::{self, Mounts};
 use tokio::sync::Notify;
 

@@ -1,4 +1,4 @@
-//! The node's answers to `litek8s volume move` ([`litek8s_podspec::local_path::transfer`]).
+//! The node's answers to `litek8s volume move` ([`litek8s_protocol::local_path::transfer`]).
 //!
 //! The disk has a thread of its own, with a bounded queue to the network, so that neither waits for the other. It is not
 //! one of the runtime's, for which the agent's exit would wait.
@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::{StreamExt, stream};
 use http::{StatusCode, Uri};
-use litek8s_podspec::local_path::transfer::{Progress, Stat};
+use litek8s_protocol::local_path::transfer::{Progress, Stat};
 use litek8s_volume::archive::{self, Counters};
 use litek8s_volume::usage::{self, Usage};
 use tokio::sync::{mpsc, oneshot};

@@ -26,7 +26,6 @@ const PINNED: u64 = 1000;
 
 /// What the Nodes say that matters for the choice of paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PathFacts {
     /// The reports of all nodes that have one, including this node's.
     pub reports: BTreeMap<String, PathReport>,
@@ -38,7 +37,6 @@ pub struct PathFacts {
 
 /// Something to do for a better path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PathTask {
     /// Ask a peer at this endpoint, outside the tunnel and from WireGuard's port. An answer from there is passed to
     /// [`Navigator::answered_outside`].

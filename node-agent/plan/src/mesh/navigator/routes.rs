@@ -17,7 +17,6 @@ const RETURN_TIMEOUT: u64 = 2000;
 
 /// What the probes of one peer show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PeerReach {
     /// Whether packets reach its pods and return; `None` until a probe is answered or enough are lost.
     pub reachable: Option<bool>,

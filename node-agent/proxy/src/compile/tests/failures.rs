@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use litek8s_client::Change;
-use litek8s_podspec::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
-use litek8s_reachability::Peer;
-use litek8s_reachability::PeerState::{Absent, Reachable, Unknown, Unreachable};
+use litek8s_protocol::failover::ANNOTATION_CUT_OFF_ENDPOINTS;
+use litek8s_protocol::reachability::Peer;
+use litek8s_protocol::reachability::PeerState::{Absent, Reachable, Unknown, Unreachable};
 
 use super::*;
 use crate::objects::peers;

@@ -135,7 +135,8 @@ async fn an_allocated_node_port_answers_only_the_clients_of_its_load_balancer() 
     dataplane.index.apply(Event::VipAddresses(Change::Applied(placed)));
     apply(&mut dataplane, std::slice::from_ref(&web));
     expect([false; 2], true);
-    let neighbour = litek8s_reachability::Peer::new(PeerState::Reachable, std::time::Instant::now(), true);
+    let neighbour =
+        litek8s_protocol::reachability::Peer::new(PeerState::Reachable, std::time::Instant::now(), true);
     dataplane.index.apply(Event::Reachability([("there".to_owned(), neighbour)].into_iter().collect()));
     apply(&mut dataplane, &[]);
     expect([true, false], true);

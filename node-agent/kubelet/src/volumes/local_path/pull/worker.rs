@@ -7,7 +7,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use litek8s_podspec::local_path::transfer::{Pull, Step};
+use litek8s_protocol::local_path::transfer::{Pull, Step};
 use litek8s_volume::archive::mirror::Target;
 use litek8s_volume::usage::Usage;
 

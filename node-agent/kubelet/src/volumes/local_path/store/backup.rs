@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use litek8s_backup::Claim;
+use litek8s_protocol::backup::Claim;
 
 use super::{Missing, Store, check_mounted, trash};
 use crate::disk::entries;

@@ -1,4 +1,4 @@
-//! The directories that no claim uses, as restore points ([`litek8s_backup::copies`]).
+//! The directories that no claim uses, as restore points ([`litek8s_protocol::backup::copies`]).
 
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
@@ -9,8 +9,8 @@ use std::time::{Instant, SystemTime};
 use anyhow::{Context, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_backup::copies::Directory;
-use litek8s_podspec::local_path::provisioned_for;
+use litek8s_protocol::backup::copies::Directory;
+use litek8s_protocol::local_path::provisioned_for;
 use litek8s_volume::tree::Tree;
 
 use super::workspace::replaced_in;

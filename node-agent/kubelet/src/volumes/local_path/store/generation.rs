@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use anyhow::bail;
 use litek8s_daemon::files;
-use litek8s_podspec::local_path::inventory::{Generation, Inventory};
-use litek8s_podspec::local_path::transfer::Location;
+use litek8s_protocol::local_path::inventory::{Generation, Inventory};
+use litek8s_protocol::local_path::transfer::Location;
 
 use super::{CHANGED, Store, folder_of};
 use crate::disk::entries;

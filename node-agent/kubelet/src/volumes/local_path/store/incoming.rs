@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::PoisonError;
 
 use anyhow::{bail, ensure};
+use litek8s_command::output::describe_size;
 use litek8s_daemon::files;
-use litek8s_daemon::output::describe_size;
-use litek8s_podspec::local_path::{is_absolute, provisioned_for};
+use litek8s_protocol::local_path::{is_absolute, provisioned_for};
 use litek8s_volume::archive::{self, Counters};
 use litek8s_volume::usage::{self, Usage};
 

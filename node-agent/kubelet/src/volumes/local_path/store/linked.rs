@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, ensure};
 use litek8s_daemon::files;
-use litek8s_podspec::local_path::provisioned_for;
+use litek8s_protocol::local_path::provisioned_for;
 
 use super::{Missing, Store, folder_of, in_trash, trash};
 use crate::disk::entries;

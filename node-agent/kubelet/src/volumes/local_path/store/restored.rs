@@ -5,10 +5,10 @@ use std::fs::File;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use litek8s_backup::files::Paths;
-use litek8s_backup::{Restore, copies};
 use litek8s_daemon::files;
-use litek8s_podspec::local_path::{is_absolute, is_restored, provisioned_for};
+use litek8s_protocol::backup::files::Paths;
+use litek8s_protocol::backup::{Restore, copies};
+use litek8s_protocol::local_path::{is_absolute, is_restored, provisioned_for};
 use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::usage::Usage;
 
@@ -167,8 +167,8 @@ fn directory_below(root: &Path, source: &str) -> anyhow::Result<PathBuf> {
 mod tests {
     use std::fs;
 
-    use litek8s_podspec::local_path::inventory::{Generation, claim_of};
-    use litek8s_podspec::local_path::restored_entry;
+    use litek8s_protocol::local_path::inventory::{Generation, claim_of};
+    use litek8s_protocol::local_path::restored_entry;
 
     use super::*;
 

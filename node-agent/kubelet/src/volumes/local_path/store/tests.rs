@@ -1,7 +1,7 @@
 //! The store on a real file system.
 
 use k8s_openapi::jiff::SignedDuration;
-use litek8s_podspec::local_path::inventory::Generation;
+use litek8s_protocol::local_path::inventory::Generation;
 use tempfile::TempDir;
 
 use super::*;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use k8s_openapi::jiff::Timestamp;
 use litek8s_daemon::files;
-use litek8s_podspec::local_path;
+use litek8s_protocol::local_path;
 use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::usage::Usage;
 
