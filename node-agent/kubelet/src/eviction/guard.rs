@@ -17,7 +17,7 @@ use super::disk::Disk;
 use super::forecast::{Forecast, Outlook};
 use super::growth::Source;
 use super::reports::{Report, Reports};
-use super::reserve::Reserve;
+use super::reserve::{Reserve, Usage};
 use super::survey::Survey;
 use super::writers::Writers;
 use super::{DISK_SIGNALS, EVICTION_TIMEOUT, Signal, TRANSITION_PERIOD, Thresholds, message};
@@ -100,6 +100,7 @@ impl Guard {
             (None, Signal::Disk) => Some(Reserve::open(self.disk.directory()).await),
             _ => None,
         };
+        let mut usage = Usage::default();
         loop {
             self.writers.forget_ended();
             // A disk that cannot be read has no threshold.
@@ -114,7 +115,8 @@ impl Guard {
             self.publish(outlook);
             if let Some(reserve) = &mut reserve {
                 let no_writer = self.is_surveyed() && self.held.is_empty() && !self.writers.may_write();
-                reserve.adjust(outlook, no_writer).await;
+                let is_settled = usage.is_settled(self.disk.directory(), outlook).await;
+                reserve.adjust(outlook, no_writer && is_settled).await;
             }
             tokio::select! {
                 () = sleep(outlook.interval) => {}

@@ -5,6 +5,7 @@ use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use litek8s_daemon::files;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -12,12 +13,16 @@ use tokio::task::spawn_blocking;
 
 use super::forecast::Outlook;
 use crate::disk::absent;
+use crate::machine;
 
 const FILE: &str = "disk-reserve";
 /// The store accepts new objects with 32 MiB free beside a second copy of them.
 const MAX_BYTES: u64 = 64 << 20;
 /// A smaller reserve would help nobody.
 const MIN_BYTES: u64 = 16 << 20;
+/// How long a disk must not have grown by [`GROWTH_BYTES`] for its writers to count as ended.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+const GROWTH_BYTES: u64 = 1 << 20;
 
 pub(super) struct Reserve {
     path: PathBuf,
@@ -66,6 +71,32 @@ impl Reserve {
     }
 }
 
+/// Follows the used space of a short disk. A `fallocate` that is still running would take the released reserve too. The
+/// available space does not show it, because root goes on into the blocks that ext4 reserves.
+#[derive(Default)]
+pub(super) struct Usage {
+    /// The used bytes after the last growth, and its time.
+    last_growth: Option<(u64, Instant)>,
+}
+
+impl Usage {
+    pub(super) async fn is_settled(&mut self, directory: &Path, outlook: Outlook) -> bool {
+        if !outlook.is_short() {
+            self.last_growth = None;
+            return false;
+        }
+        let directory = directory.to_owned();
+        let read = spawn_blocking(move || machine::file_system(&directory)).await;
+        matches!(read, Ok(Ok(disk)) if self.observe(disk.used_bytes, Instant::now()))
+    }
+
+    fn observe(&mut self, used: u64, now: Instant) -> bool {
+        let unchanged = self.last_growth.filter(|(before, _)| used.abs_diff(*before) < GROWTH_BYTES);
+        let (_, since) = self.last_growth.insert(unchanged.unwrap_or((used, now)));
+        now - *since >= SETTLE_TIME
+    }
+}
+
 fn allocate(path: &Path, size: u64) -> io::Result<()> {
     let file =
         OpenOptions::new().write(true).create(true).truncate(true).mode(files::PRIVATE_FILE).open(path)?;
@@ -75,11 +106,20 @@ fn allocate(path: &Path, size: u64) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
     use crate::eviction::Signal;
     use crate::eviction::forecast::Forecast;
+
+    #[test]
+    fn a_disk_is_settled_once_it_has_stopped_growing() {
+        let (mut usage, start) = (Usage::default(), Instant::now());
+        let mut observe =
+            |second, kibibytes: u64| usage.observe(kibibytes << 10, start + Duration::from_secs(second));
+        let allocating = [(0, 0), (1, 900_000), (2, 900_000), (3, 2_000_000), (4, 2_000_020)];
+        assert!(!allocating.into_iter().any(|(second, used)| observe(second, used)));
+        assert!(observe(5, 2_000_040), "a database's few rows do not count");
+        assert!(!observe(6, 2_100_000));
+    }
 
     #[tokio::test]
     async fn the_reserve_is_released_from_a_full_disk_once_no_writer_would_take_it() {
