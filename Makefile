@@ -13,8 +13,15 @@ up: ## Build, start a three-node cluster on this machine and show VIPs answering
 	@scripts/up.sh
 
 .PHONY: test
-test: ## Run the unit and end-to-end tests (root: they make network namespaces)
-	@scripts/test.sh
+test: ## Run all unit tests, and one real cluster for each part of the product (root: they make network namespaces)
+	@scripts/test.sh short
+
+.PHONY: test-all test-rest
+test-all: ## Run those and all other end-to-end tests, on an optimised binary, with a browser and a virtual machine
+	@scripts/tools.sh build
+	@binary=$$(scripts/e2e-binary.sh); LITEK8S_BIN=$$binary $(MAKE) --keep-going test test-rest
+test-rest:
+	@scripts/test.sh rest
 
 .PHONY: quick
 quick: ## Run the unit tests of one crate: P=store, and T=name for some of them
@@ -59,7 +66,8 @@ long-parts:
 	@python3 -c 'import json, sys; print(json.dumps(sys.argv[1:]))' $(LONG_PARTS)
 
 .PHONY: $(LONG_PARTS:%=long-%)
-long-test long-sim long-sim-mesh long-sim-vips long-upgrade: long-%: %
+long-test: test-all
+long-sim long-sim-mesh long-sim-vips long-upgrade: long-%: %
 long-vm long-install long-hosts: long-%: test-%
 # These take an hour or more, so each is a part of its own.
 FILTER_faults := test(/^failures::seeded::/)
@@ -253,7 +261,7 @@ verify: tools ## Those checks, then generated manifests and clippy; changes noth
 	@scripts/verify.sh
 
 .PHONY: gate
-gate: ## What every change has to pass: verify, test, test-upstream, test-tutorial and test-cluster-file
+gate: ## What every change has to pass: verify, test-all, test-upstream, test-tutorial and test-cluster-file
 	@.ci/run
 
 .PHONY: advisories

@@ -2,4 +2,4 @@
 # Compiles the binary and every test, in one run of cargo.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-exec cargo build --quiet --locked --workspace --bins --tests --examples
+exec cargo build --locked --workspace --bins --tests --examples

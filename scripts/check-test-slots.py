@@ -1,6 +1,6 @@
 """Checks that nextest can start every test of a group, in whatever order the running tests end.
 
-The pinned nextest starts a waiting test only when another test of its group ends, and drops it if too few slots are
+nextest starts a waiting test only when another test of its group ends, and drops it if too few slots are
 free at that moment. A test that ends frees enough for its successor if both take the same number of slots. In a group
 with several sizes, the other groups must leave room for the largest.
 """

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the binary that the clusters of `make test` run, and prints its path. LITEK8S_BIN names another one.
+# Builds the binary that the clusters of `make test-all` run, and prints its path. LITEK8S_BIN names another one.
 set -euo pipefail
 if [ -n "${LITEK8S_BIN:-}" ]; then exec realpath -e -- "$LITEK8S_BIN"; fi
 cd "$(dirname "$0")/.."

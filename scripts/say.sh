@@ -15,3 +15,17 @@ phase() { # NAME COMMAND…
     echo "$line" >>"${PHASE_TIMES:-/dev/null}"
     return "$status"
 }
+
+# Runs a command while tools.sh downloads a set of tools. Their lines would garble cargo's, so they follow at the end.
+with_tools() { # SET COMMAND…
+    local log tools status=0
+    log=$(mktemp)
+    scripts/tools.sh "$1" >"$log" 2>&1 &
+    tools=$!
+    shift
+    "$@" || status=$?
+    wait "$tools" || status=$?
+    cat "$log"
+    rm "$log"
+    return "$status"
+}

@@ -11,13 +11,16 @@ nodes=3                 # the server, node-1 and node-2
 far_client=198.51.100.1 # behind the router, on neither of the nodes' networks
 patience=60             # seconds any one condition may take
 
-scripts/tools.sh up
 binary=${LITEK8S_BIN:-}
-if [ -z "$binary" ]; then
-    # Not optimised, but fast enough to look around in.
-    say "building (some minutes the first time)"
-    cargo build --locked --profile quick -p litek8s
-    binary=$(scripts/target-dir.sh)/quick/litek8s
+[ -n "$binary" ] || say "on two cores the first run takes about UP_MINUTES minutes, nearly all of them for the build"
+scripts/tools.sh up --plan
+if [ -n "$binary" ]; then
+    scripts/tools.sh up
+else
+    scripts/tools.sh build
+    # Not optimised, but fast enough to look around in. `make test` goes on from this build.
+    with_tools up cargo build --locked -p litek8s-features -p litek8s
+    binary=$(scripts/target-dir.sh)/debug/litek8s
 fi
 
 say "starting a cluster of $nodes nodes"

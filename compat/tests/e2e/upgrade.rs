@@ -1,6 +1,6 @@
 //! A rolling upgrade of three servers and their agents from a release to this build, while clients write.
 //!
-//! It needs the release's binary in `LITEK8S_RELEASE_BIN`, which `make upgrade` builds; `make test` leaves it out.
+//! It needs the release's binary in `LITEK8S_RELEASE_BIN`, which `make upgrade` builds; `make test-all` leaves it out.
 
 #[path = "upgrade/handover.rs"]
 mod handover;
