@@ -103,9 +103,7 @@ fn failure(node: &str, entries: &[Entry]) -> Option<Finding> {
         Kind::Kernel => (Area::Nodes, kernel::REASON, kernel::FIX),
         Kind::Pod => (Area::Runtime, "PodFailed", SEE_LOG),
         Kind::Vip | Kind::Gateway => (Area::Vips, "ComponentFailed", SEE_LOG),
-        Kind::Services | Kind::Dns | Kind::Policy | Kind::Other | _ => {
-            (Area::Nodes, "ComponentFailed", SEE_LOG)
-        }
+        Kind::Services | Kind::Dns | Kind::Policy | Kind::Other => (Area::Nodes, "ComponentFailed", SEE_LOG),
     };
     let more = if failed.len() > 1 { format!("; and {} more", failed.len() - 1) } else { String::new() };
     let message = format!("{}{more}", describe(first));

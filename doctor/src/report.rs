@@ -251,7 +251,7 @@ fn print_agent(status: &AgentStatus, formatter: &mut fmt::Formatter<'_>) -> fmt:
         let state = match entry.state {
             State::Ok => "ok",
             State::Failed => "error",
-            State::Waiting | _ => "waiting",
+            State::Waiting => "waiting",
         };
         let kind = format!("{:?}", entry.kind).to_lowercase();
         writeln!(formatter, "{kind:10}  {state:7}  {}", printable(&describe(entry)))?;

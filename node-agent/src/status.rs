@@ -96,7 +96,7 @@ fn peer_entry(name: &str, peer: &Peer) -> Entry {
             name,
             format!("absent from this LAN for {age}, while another host answers"),
         ),
-        PeerState::Unknown | _ => Entry::waiting(Kind::Peer, name, "no probe has been answered yet"),
+        PeerState::Unknown => Entry::waiting(Kind::Peer, name, "no probe has been answered yet"),
     }
 }
 

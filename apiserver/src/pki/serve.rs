@@ -62,7 +62,6 @@ async fn make(api: &Api, change: &Change) -> Result<State, Failure> {
             update(api, |state| state.begin_rotation(&first, now).map_err(Status::internal)).await
         }
         Change::FinishCaRotation { force } => finish(api, *force).await,
-        _ => Err(Status::bad_request("this server does not know that change of the certificates")),
     }
 }
 

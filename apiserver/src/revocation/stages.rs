@@ -132,7 +132,6 @@ impl Pass<'_> {
                 }
             }
             Stage::Done => {}
-            other => return Err(Status::internal(format!("this server cannot carry out {other:?}")).into()),
         }
         self.advance(|_| Ok(())).await
     }

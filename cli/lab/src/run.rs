@@ -44,7 +44,7 @@ fn is_for_container(options: &Options) -> Result<bool> {
             true
         }
         Place::Recorded(name) => !runs_here(name),
-        Place::Anywhere | _ => false,
+        Place::Anywhere => false,
     })
 }
 
@@ -126,6 +126,6 @@ async fn obey(options: Options, stop: CancellationToken) -> Result<()> {
             print!("{}", request::request(&asked).await?);
             Ok(())
         }
-        Command::Forwarder { .. } | _ => bail!("this subcommand works only on a cluster in a container"),
+        Command::Forwarder { .. } => bail!("this subcommand works only on a cluster in a container"),
     }
 }

@@ -62,7 +62,7 @@ impl Outage {
         match failure {
             Failure::Dead => Self::Dead,
             Failure::CutOff => Self::CutOff,
-            Failure::Silent | _ => Self::Silent,
+            Failure::Silent => Self::Silent,
         }
     }
 }

@@ -210,7 +210,7 @@ fn by_leases(node: &Node, agents: &BTreeMap<String, Agent>, timed_out: bool) -> 
         Silence::Unreachable => {
             Some((NodeState::Unreachable, format!("{heard}, and no other node reaches it")))
         }
-        Silence::Unobserved | _ => (!timed_out).then_some((NodeState::AgentSilent, heard)),
+        Silence::Unobserved => (!timed_out).then_some((NodeState::AgentSilent, heard)),
     }
 }
 

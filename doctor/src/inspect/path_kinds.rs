@@ -87,7 +87,7 @@ pub(super) fn kind(a: &Member<'_>, b: &Member<'_>) -> Option<Kind> {
                 format!("{cause}; allow the WireGuard port (UDP 51820 by default) for a faster path"),
             )
         }
-        (PathKind::Unknown | _, ..) => return None,
+        (PathKind::Unknown, ..) => return None,
     };
     let is_fallback = kind == PathKind::Tls || kind == PathKind::Lan && firewall.or(unanswered).is_some();
     Some(Kind { kind, label, why, is_fallback })

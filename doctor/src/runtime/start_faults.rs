@@ -81,7 +81,7 @@ pub(super) fn of_program(pod: &Pod, container: &str, facts: Inspection<'_>) -> O
             format!("a file is mounted at {mount}, where the image has a directory"),
             "add the file's name to the mountPath",
         ),
-        StartFault::Other | _ => return None,
+        StartFault::Other => return None,
     })
 }
 

@@ -299,7 +299,6 @@ impl<'a> Owner<'a> {
                     self.probes.ask(Some(link), from, to, number, size.min(self.reading.device.mtu));
                 }
             }
-            unknown => tracing::debug!(?unknown, "skipping a task"),
         }
     }
 

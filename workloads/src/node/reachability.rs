@@ -30,7 +30,7 @@ pub(super) fn decide(facts: &Facts<'_>, name: &str, node: &Value) -> Decision {
         Verdict::Reachable => Event::new("NodeReachable", wanted.message),
         Verdict::Dead => Event::warning("NodeDead", wanted.message),
         Verdict::CutOff => Event::warning("NodeCutOff", wanted.message),
-        Verdict::Unknown | _ => Event::warning("NodeReachabilityUnknown", wanted.message),
+        Verdict::Unknown => Event::warning("NodeReachabilityUnknown", wanted.message),
     };
     vec![Action::status(Kind::Node, changed).with_event(event)].into()
 }

@@ -244,7 +244,6 @@ impl Agent {
                         self.device.apply(&MeshOp::SetEndpoint { key, endpoint })
                     }
                     PathTask::LanProbe { to, number, .. } => acts.push(Act::LanProbe { to, number }),
-                    unknown => panic!("{unknown:?}"),
                 }
             }
             acts.extend(self.carry_out(now, tasks));

@@ -123,7 +123,6 @@ fn run(host: &Host, source: &Source, request: &Request, events: &Events) -> anyh
             let directory = store.newest_copy(host.client.node_name(), &destination.claim)?;
             merge::Merge { store, source, paths, destination, directory: &directory, events }.run()?
         }
-        _ => bail!("this node does not know that action"),
     };
     source.check_unchanged(&host.local_volumes)?;
     Ok(summary)

@@ -64,7 +64,6 @@ impl Source {
                 let (store, entry) = (host.local_volumes.clone(), PathBuf::from(entry));
                 blocking(move || Self::of_copy(&store, entry)).await.map_err(failure)
             }
-            _ => Err(Failure::new(Reason::Failed, "this node does not know that kind of restore point")),
         }
     }
 
