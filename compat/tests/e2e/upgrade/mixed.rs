@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use litek8s_compat::{Cluster, litek8s, within};
+use litek8s_compat::{Cluster, eventually, litek8s, within};
 use litek8s_lab::{Lab, LabOptions, Layout, Member, Role, Runtime};
 use serde_json::{Value, json};
 
@@ -61,7 +61,19 @@ async fn a_death_beside_a_released_agent_evicts_no_healthy_pod() -> Result<()> {
     served()?;
     // The kernel does not change the priority of an existing chain.
     let (upgraded, new) = (base_chains(&cluster, &OLD)?, base_chains(&cluster, &NEW)?);
-    ensure!(!new.is_empty() && upgraded == new, "the upgraded node has {upgraded:#?}, a new one {new:#?}");
+    // The release did not record that it turned forwarding on, so the machine may be a router until it boots.
+    let (filter, others): (BTreeSet<_>, _) =
+        new.iter().cloned().partition(|chain| chain.contains("litek8s-forwarding"));
+    ensure!(
+        !filter.is_empty() && upgraded == others,
+        "the upgraded node has {upgraded:#?}, a new one {new:#?}"
+    );
+    cluster.lab.reboot(&OLD).await?;
+    eventually("the chains of a new node, after a reboot", || {
+        let rebooted = base_chains(&cluster, &OLD)?;
+        ensure!(rebooted == new, "the upgraded node has {rebooted:#?}, a new one {new:#?}");
+        Ok(())
+    })?;
     cluster.passed()
 }
 
