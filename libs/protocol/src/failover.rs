@@ -67,10 +67,10 @@ mod tests {
         let owner =
             json!({"apiVersion": "apps/v1", "kind": owner, "name": "a", "uid": "1", "controller": true});
         let mount = json!({"name": "data", "mountPath": "/data", "readOnly": read_only});
-        litek8s_podspec::parse(json!({
+        serde_json::from_value(json!({
             "metadata": {"ownerReferences": [owner]},
             "spec": {"containers": [], "initContainers": [{"name": "c", "volumeMounts": [mount]}], "volumes": [volume]},
-        }))
+        })).unwrap()
     }
 
     #[test]

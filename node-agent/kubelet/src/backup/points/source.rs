@@ -9,7 +9,7 @@ use anyhow::{bail, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use litek8s_protocol::backup::files::{Entry, Kind, Origin, Paths, Stored};
-use litek8s_protocol::backup::{Failure, Job, Progress, Reason, Task};
+use litek8s_protocol::backup::{Failure, Job, Progress, Task};
 use litek8s_restic::{Restic, Selection};
 use litek8s_volume::tree::Tree;
 use tokio_util::sync::CancellationToken;
