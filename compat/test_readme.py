@@ -1,9 +1,9 @@
-"""Runs the blocks of README.md as they stand there, as root.
+"""Runs the blocks of README.md and docs/quick-start.md as they stand there, as root.
 
 test_tutorial.py runs those that install, from docs/tutorial.md. Here they only have to be the same.
-So do those for a laptop, which test_dev_engines.py runs from docs/how-to/dev-clusters.md.
+So do those for a laptop, which test_dev_engines.py runs from docs/install/dev-clusters.md.
 The scenario `readme` of upstream/chart.py runs the `bash` blocks with `helm install`, and test_tutorial.py
-runs them for their VIPs and gateway. Here they are run for their relay.
+runs them for their VIPs and gateway. Here they are run for their application and their relay.
 """
 
 import os
@@ -16,7 +16,7 @@ from pathlib import Path
 from harness.cluster import DevCluster
 from harness.manual import code_blocks, expect_no_finding
 from harness.programs import ROOT, prepare_process
-from vm_and_home.readme import relay_between_two_homes
+from vm_and_home.readme import nginx_answers_on_the_lan, relay_between_two_homes
 
 
 def commands(page):
@@ -36,11 +36,14 @@ def run(line, prefix=""):
 
 def main():
     prepare_process()
-    make, install, tour, laptop = commands("README.md")
+    make, install = commands("README.md")
+    up, tour, laptop = commands("docs/quick-start.md")
+    assert install[:2] == ["make dist", "sh dist/install.sh"], install
     tutorial = [line for block in commands("docs/tutorial.md") for line in block]
-    assert all(line in tutorial for line in install), f"docs/tutorial.md lacks one of {install}"
-    assert laptop in commands("docs/how-to/dev-clusters.md"), f"docs/how-to/dev-clusters.md lacks {laptop}"
+    assert all(line in tutorial for line in install[2:]), f"docs/tutorial.md lacks one of {install}"
+    assert laptop in commands("docs/install/dev-clusters.md"), f"docs/install/dev-clusters.md lacks {laptop}"
     assert make == ["make up", "make test"], make
+    assert up == ["make up"], up
     if os.path.exists("/run/litek8s/dev/default"):
         sys.exit("these commands would remove your dev cluster: run `litek8s dev down` first")
 
@@ -50,12 +53,13 @@ def main():
             output = run(line, export)
             if line == "litek8s doctor":
                 expect_no_finding(output)
-        assert not os.path.exists("/run/litek8s/dev/default"), "the README leaves its cluster behind"
+        assert not os.path.exists("/run/litek8s/dev/default"), "the quick start leaves its cluster behind"
     finally:
         run("litek8s dev down", export)
-    with ExitStack() as cleanup:
-        binary = Path(run("command -v litek8s", export).strip())
-        relay_between_two_homes(DevCluster(binary, cleanup, "readme"))
+    binary = Path(run("command -v litek8s", export).strip())
+    for scenario in (nginx_answers_on_the_lan, relay_between_two_homes):
+        with ExitStack() as cleanup:
+            scenario(DevCluster(binary, cleanup, "readme"))
 
 
 main()

@@ -1,7 +1,10 @@
 """Runs the commands and manifests of docs/recipes on one dev cluster, as root: test_recipes.py BINARY [RECIPE...].
 
 The published images are replaced by those in `IMAGES`, under the same names. The pages and manifests run unchanged,
-except for the texts in `Reader.values`. The last section of each page says what this test covers.
+except for the texts in `Reader.values`. So this tests the networking, but not each application's own settings.
+
+A `hostPath` volume replaces the NAS, since `make test-vm` tests NFS. The Gateway API gets minimal definitions without
+schemas, so that nothing is downloaded. Set `GATEWAY_API_CRDS` to a file or directory to use the published ones.
 """
 
 import argparse
@@ -244,7 +247,7 @@ def gateway_api(reader: Reader) -> None:
 def raspberry_pi(reader: Reader) -> None:
     install, check = reader.blocks("raspberry-pi")
     # `make test-install` runs the installer with the guide's command.
-    expect(install in (ROOT / "docs/how-to/install-cluster.md").read_text(), f"the installation guide lacks {install}")
+    expect(install in (ROOT / "docs/install/by-hand.md").read_text(), f"the installation guide lacks {install}")
     expect(reader.type(check).endswith(f"\n{os.uname().machine}\n"), "the Job printed another architecture")
 
 

@@ -25,10 +25,11 @@ def expect_no_finding(report: str) -> None:
     expect(not re.search(r"^(error|warning|\?) ", report, re.MULTILINE), report)
 
 
-def run_readme(cluster: Cluster, values: dict[str, str], with_chart: bool = False) -> None:
+def run_readme(cluster: Cluster, values: dict[str, str], with_chart: bool = False, with_nginx: bool = False) -> None:
     """Runs the README's examples of VIPs, a gateway and a relay. Other clusters need its `helm install` first."""
-    *examples, chart = code_blocks((ROOT / "README.md").read_text(), "bash")
-    expect(len(examples) == 3 and chart.startswith("helm install"), "the README's examples have changed")
+    pool, nginx, gateway, relay, chart = code_blocks((ROOT / "README.md").read_text(), "bash")
+    expect("nginx" in nginx and chart.startswith("helm install"), "the README's examples have changed")
+    examples = [pool, nginx, gateway, relay] if with_nginx else [pool, gateway, relay]
     block = "".join([chart, *examples] if with_chart else examples)
     variables = [f"PATH={os.environ['PATH']}", f"HOME={cluster.directory}", f"KUBECONFIG={cluster.kubeconfig}"]
     print(run("env", "-i", f"--chdir={ROOT}", *variables, "bash", "-ec", with_values(block, values)), flush=True)

@@ -11,7 +11,7 @@ from harness.fleet import Fleet
 from harness.manual import expect_no_finding, remove_placeholder, run_readme
 from harness.objects import busybox, manifest
 from harness.open_connection import OpenConnection
-from harness.programs import run
+from harness.programs import TOOLS, run
 from harness.traffic import await_answer, expect_closed, fetch
 from harness.waiting import eventually, expect, wait_for
 
@@ -156,6 +156,16 @@ def closed_ports_are_reported(cluster: AnyCluster) -> None:
     cluster.kubectl(*patch, '{"spec": {"defaultLoadBalancer": false}}')
     eventually("the public port to open", lambda: fetch(internet, VM))
     await_healthy(cluster)
+
+
+def nginx_answers_on_the_lan(cluster: DevCluster) -> None:
+    """On a new cluster. Debian's nginx takes the place of Docker Hub's."""
+    flags = ["--like-installer", f"--home-network={HOME_NETWORK}", "--node-name=server=cloud-vm"]
+    laptop = cluster.up("{homes: [{nodes: 2}]}", *flags).add_laptop("192.168.1.200")
+    cluster.dev("load", "--tag=nginx:stable", TOOLS / "images/nginx.tar")
+    run_readme(cluster, {}, with_nginx=True)
+    remove_placeholder(cluster)
+    await_answer(laptop, "192.168.1.51", "Welcome to nginx")
 
 
 def relay_between_two_homes(cluster: DevCluster) -> None:

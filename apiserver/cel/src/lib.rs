@@ -2,6 +2,12 @@
 //! their estimated cost, and their evaluation within a budget of steps, memory and processor time.
 //!
 //! Nothing here reads the store or knows a request.
+//!
+//! Apart from the missing type checker, these differences from Kubernetes are known. If a macro's variable holds a map,
+//! `m[k]` finds a numeric key only if `k` has the key's type, and a double cannot index a list that comes from the
+//! object or from such a variable; `m[?k]` has neither restriction. `double('1e999')` is infinite, lists have
+//! `contains`, strings have `reverse`, and some functions ignore extra arguments. A map cannot have doubles as keys,
+//! as cel-spec requires. The host in a URL cannot contain a percent escape, except before an IPv6 zone.
 
 #![allow(
     clippy::wildcard_enum_match_arm,

@@ -1,4 +1,8 @@
 //! Pods: their initial phase, their QoS class, which changes are allowed, and the grace period of their deletion.
+//!
+//! Unlike kube-apiserver, this server keeps the obsolete annotations `pod.alpha.kubernetes.io/init-containers` and
+//! `init-container-statuses` and their beta forms. Dropping them would change stored templates, and so replace their
+//! pods. It also does not default a pod's own huge pages from its containers: the scheduler and quotas use their sum.
 
 mod apparmor;
 mod change;

@@ -1,5 +1,9 @@
 //! Decodes request bodies in JSON, YAML and protobuf within limits, and prunes and normalizes the fields of a value by
 //! its schema.
+//!
+//! Only what a typed client can read is stored. So a `null` in a list becomes the zero value, and a missing time that
+//! such clients require becomes Go's zero time, where kube-apiserver writes `null`. Unlike kube-apiserver, this reads
+//! `0X7F` in YAML as a string, as YAML 1.2 does; `0x7F` is a number.
 
 mod fields;
 mod mend;

@@ -1,5 +1,10 @@
 //! Validation: the types, limits and formats in the schema, the rules for metadata, and for built-in types the rows of
 //! `types/validations/`. Messages are those of kube-apiserver.
+//!
+//! Some of kube-apiserver's rules are left out on purpose. An update may repeat an immutable field as it is stored,
+//! such as a StorageClass's empty `parameters`, so that the manifest that created an object can be applied again. One
+//! term without expressions in `allowedTopologies` is no duplicate. litek8s allocates no devices, so the CEL
+//! expressions that select them are checked only for their length, and `adminAccess` needs no label on the namespace.
 
 mod checks;
 mod cursor;

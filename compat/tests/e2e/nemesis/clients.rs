@@ -117,7 +117,7 @@ fn failure(status: &Status) -> Answer {
         (404, _) => Answer::NotFound,
         (409, "AlreadyExists") => Answer::Exists,
         (409, _) => Answer::Conflict,
-        // As documented in docs/reference/consistency.md, these requests had no effect.
+        // As documented in docs/differences.md, these requests had no effect.
         (429 | 507, _) => Answer::Refused,
         (503, _) if status.details.as_ref().is_some_and(|told| told.retry_after_seconds > 0) => {
             Answer::Refused
