@@ -45,7 +45,7 @@ mesh:
   # The CNI configuration directory of the nodes' container runtime.
   cniConfigDir: /etc/cni/net.d
 policy:
-  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/how-to/network-policy.md). With auto, they are enforced if mesh.enabled is set.
+  # Enforce NetworkPolicies and ClusterNetworkPolicies (docs/networking/network-policy.md). With auto, they are enforced if mesh.enabled is set.
   # Set it to false if another program enforces them.
   enabled: auto
   # Install the ClusterNetworkPolicy CRD unless it exists. With false, the cluster must already have it.

@@ -1,4 +1,10 @@
-"""One list of checks beside each pod network. The scenarios combine the rows of docs/reference/pod-networks.md."""
+"""One list of checks beside each pod network, kube-proxy mode and `rp_filter`, on two nodes with IPv4.
+
+The programs in `networks/` are imitations. They follow flanneld 0.20.2, Calico 3.25.2 and the source code of ServiceLB
+and of Tailscale 1.103. Once every feature works, those programs recreate their interfaces, routes and rules. Then all
+traffic must flow again, none may have leaked past a gateway or a required VIP, and the other programs' state must be
+unchanged. `make test-upstream SCENARIO=NAME` runs one scenario, and `scripts/upstream.sh vm` the one with IPVS.
+"""
 
 import bgp
 import checks

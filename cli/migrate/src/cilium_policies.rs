@@ -29,7 +29,7 @@ pub(crate) fn advice(policy: &Object) -> String {
         }
         Err(field) => format!(
             "litek8s does not enforce it, and its `{field}` cannot be converted: write it as a NetworkPolicy or a \
-             ClusterNetworkPolicy, whose domainNames replace toFQDNs (docs/how-to/network-policy.md)"
+             ClusterNetworkPolicy, whose domainNames replace toFQDNs (docs/networking/network-policy.md)"
         ),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn judge(config_map: &Value) -> Judgement {
     let more = if more > 0 { format!(", and {more} more") } else { String::new() };
     let advice = format!(
         "the built-in DNS does not read this Corefile, so these lines would be lost: {}{more}. Move them to the ConfigMap \
-         coredns-custom, which supports `forward`, `hosts` and `rewrite name` (docs/reference/dns.md)",
+         coredns-custom, which supports `forward`, `hosts` and `rewrite name` (docs/networking/services.md)",
         added[..added.len().min(MAX_NAMED)].join(", ")
     );
     (Verdict::Edit, advice)

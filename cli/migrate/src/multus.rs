@@ -13,7 +13,7 @@ use crate::report::{Judgement, Verdict};
 use crate::variables::UNKNOWN;
 
 const KIND: &str = "NetworkAttachmentDefinition";
-const PAGE: &str = "docs/how-to/second-interface.md";
+const PAGE: &str = "docs/networking/pod-on-lan.md";
 
 /// The NetworkAttachmentDefinitions, by namespace and name.
 pub(crate) struct Networks(BTreeMap<(String, String), DynamicObject>);

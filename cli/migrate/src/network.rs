@@ -9,7 +9,7 @@ use crate::{cilium_policies, counterparts, multus};
 const PLUGINS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "kube-router"];
 const MULTUS_CHARTS: [&str; 3] = ["multus", "multus-cni", "rke2-multus"];
 const MULTUS: &str = "Multus' features are built in: leave Multus out, and keep its NetworkAttachmentDefinitions \
- (docs/how-to/second-interface.md)";
+ (docs/networking/pod-on-lan.md)";
 const GROUPS: [&str; 4] = ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
 const PLUGIN: &str = "litek8s does not support other network plugins: leave it out. The mesh connects pods, NetworkPolicy \
  and ClusterNetworkPolicy are built in, and a VipNetwork announces addresses, by ARP or BGP";
@@ -93,7 +93,7 @@ pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
 fn counterpart(kind: &str) -> &'static str {
     match kind {
         "CiliumLoadBalancerIPPool" => {
-            "create a VipNetwork, with its blocks as the pool (docs/how-to/virtual-ips.md)"
+            "create a VipNetwork, with its blocks as the pool (docs/networking/virtual-ips.md)"
         }
         "CiliumL2AnnouncementPolicy" => {
             "leave this object out, because litek8s announces the addresses of every VipNetwork; \
@@ -101,14 +101,14 @@ fn counterpart(kind: &str) -> &'static str {
              VipNetwork"
         }
         "CiliumEgressGatewayPolicy" => {
-            "litek8s ignores this policy; to route outgoing traffic, see docs/how-to/gateways.md"
+            "litek8s ignores this policy; to route outgoing traffic, see docs/networking/gateways.md"
         }
         _ if kind.contains("BGP") => {
-            "create a BgpPeer, and set bgp in a VipNetwork; only VIPs are advertised (docs/how-to/bgp.md)"
+            "create a BgpPeer, and set bgp in a VipNetwork; only VIPs are advertised (docs/networking/bgp.md)"
         }
         _ if kind.ends_with("NetworkPolicy") => {
             "litek8s does not enforce it: write it as a NetworkPolicy or a ClusterNetworkPolicy \
-             (docs/how-to/network-policy.md)"
+             (docs/networking/network-policy.md)"
         }
         _ => PLUGIN,
     }

@@ -58,7 +58,7 @@ fn config_map(map: &ConfigMap) -> Option<Judgement> {
     Some((
         Verdict::Edit,
         format!(
-            "{skipped}. Use `forward`, `hosts` and `rewrite name`, or a DNS server of your own (docs/reference/dns.md)"
+            "{skipped}. Use `forward`, `hosts` and `rewrite name`, or a DNS server of your own (docs/networking/services.md)"
         ),
     ))
 }

@@ -128,7 +128,7 @@ async fn a_server_is_a_node_too_and_its_snapshot_takes_the_agents_to_another_mac
         machines.run(2, &format!("ping -n -c1 -W1 {}", pods.replace("0/24", "1")))
     })?;
 
-    // IPv6 is added as in docs/how-to/ipv6.md. The other node's agent keeps running.
+    // IPv6 is added as in docs/networking/ipv6.md. The other node's agent keeps running.
     server.terminate()?;
     let ranges = "--cluster-cidr 10.42.0.0/16,fd42::/56 --service-cidr 10.43.0.0/16,fd43::/112";
     let server = machines.server(1, &format!("--node-dir DIR/node --runtime none {ranges}"))?;

@@ -1,4 +1,4 @@
-# A pod with its own address on the LAN. docs/how-to/second-interface.md explains which values to change.
+# A pod with its own address on the LAN. docs/networking/pod-on-lan.md explains which values to change.
 apiVersion: k8s.cni.cncf.io/v1
 kind: NetworkAttachmentDefinition
 metadata: {name: lan}

@@ -1,5 +1,5 @@
 # A laptop that generated its own WireGuard key, and a NetworkPolicy that lets only this laptop reach the wiki.
-# See docs/how-to/laptops-and-phones.md.
+# See docs/networking/home-devices.md.
 apiVersion: litek8s.dev/v1
 kind: MeshPeer
 metadata:

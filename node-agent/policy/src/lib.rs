@@ -8,7 +8,7 @@
 //!                          └─► table bridge litek8s-policy
 //! ```
 //!
-//! The tables stay in force while no agent runs. `docs/internals/dataplane.md` describes them.
+//! The tables stay in force while no agent runs. `docs/networking/firewalls.md` lists their hooks.
 
 mod attachment;
 mod book;

@@ -12,6 +12,10 @@
 //! It also carries connections to the devices on other nodes' LANs, whose addresses belong to no peer either.
 //!
 //! `peers`, `reports`, `table` and `routing` are pure. `kernel` applies them, and `reconciler` decides when.
+//!
+//! If a client reaches one pod from one source port through two nodes at once, the replies go through the node that it
+//! used last. If the ruleset is flushed while no agent runs, the tunnel's port accepts packets from anyone who can
+//! reach it, until an agent is back.
 
 mod names;
 mod peers;

@@ -1,5 +1,8 @@
 //! Finds the endpoints that leave connections unanswered while no server can update the EndpointSlices. A pod may have
 //! been deleted just before the servers were lost, or evicted by its node since.
+//!
+//! With many connections this takes longer, because Linux limits the rate of ICMP errors. It does not find a pod with
+//! `hostNetwork`, or one that exists and refuses TCP connections. Those keep their share until a server answers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

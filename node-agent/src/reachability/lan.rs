@@ -1,5 +1,8 @@
 //! The peers on this node's links, and the ARP or neighbour solicitations for those that are suspected. A neighbour
 //! that is not suspected is probed once, for its hardware address. Pure: times are arguments.
+//!
+//! No neighbour is found absent without a witness, or in a network that answers ARP on behalf of its hosts, as those of
+//! many clouds do. One that gets a new address while its agent is down counts as absent until it sends an ARP packet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

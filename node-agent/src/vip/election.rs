@@ -9,6 +9,11 @@
 //! - An anycast VIP is held by its node and all successors at once. Each only decides whether its own link works.
 //!
 //! No result is saved. After a restart the kernel tells what this node holds, and after a boot it holds nothing.
+//!
+//! There is no quorum. Both halves of a split link can hold a VIP, and so can two nodes whose saved states give them
+//! the same wait. Once they share a link and both agents run, one of them gives it up within 8 s. After a boot, two
+//! nodes may each have saved the other as the holder. So a node that has just started may take a silent VIP although
+//! its holder answers, which can bring a deleted VIP back until a server answers.
 
 mod role;
 

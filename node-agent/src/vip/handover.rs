@@ -13,6 +13,11 @@
 //! - The same happens to the listed connections of a former holder that falls silent.
 //!
 //! None of it needs the API, and none of its failures keeps a VIP from moving.
+//!
+//! Both nodes must be on one link that lets them send with a client's or the VIP's source address, and the Service
+//! proxy must use conntrack. A former holder without an IPv4 address on the link sends ARP requests from another of its
+//! addresses, which the router has to answer. Draining needs two free values of the mark mask. Like ARP, the lists are
+//! not authenticated, so a host on the link can draw a connection's packets to itself.
 
 mod former_holders;
 mod report;

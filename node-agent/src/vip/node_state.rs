@@ -8,7 +8,20 @@
 //! ```
 //!
 //! The saved state is in force until every kind of object was listed once. While the API is away, the election decides
-//! which VIPs the node holds. `docs/internals/vip-life-cycle.md` draws the states of a VIP.
+//! which VIPs the node holds.
+//!
+//! A VIP passes through these states on a node:
+//!
+//! ```text
+//! state      has the address   entered when                                    decided in
+//! standby    no                named as a successor; yielded or cut off        election
+//! probing    no                assigned, or elected without the API            contest
+//! conflict   no                another host answers; held when that stops      contest
+//! held       yes               no host has answered the probe                  here
+//! refused    no                the kernel refuses it; probed again later       refusals
+//! lingering  yes               its VipAddress is deleted; held if recreated    lingering
+//! draining   no                released, until its last connection ends        handover
+//! ```
 
 mod announcements;
 mod conflicts;

@@ -6,7 +6,7 @@ use litek8s_lab::{Lab, Member};
 use super::{Counterpart, NODES, ROUTER};
 use crate::scenario::objects;
 
-const PAGE: &str = "docs/how-to/bgp.md";
+const PAGE: &str = "docs/networking/bgp.md";
 
 /// A program that routes to the nodes.
 #[derive(Debug, Clone, Copy)]

@@ -26,7 +26,7 @@ const VIP: &str = "10.99.0.50";
 const ROUTER: &str = "192.0.2.254";
 const FAR_CLIENT: &str = "198.51.100.1";
 const LAPTOP: &str = "10.99.0.200";
-/// A host's firewall with the rules of `docs/reference/firewall.md`, the reverse path filter of firewalld, and the
+/// A host's firewall with the rules of `docs/networking/firewalls.md`, the reverse path filter of firewalld, and the
 /// rule by which Tailscale restores its marks.
 const FIREWALL: &str = r#"table inet host {
     chain forward {

@@ -9,7 +9,7 @@ use super::{ONE, TWO};
 use crate::hardening::blocks;
 use crate::homes::{GUARD, Mesh, pod};
 
-const PAGE: &str = include_str!("../../../../docs/how-to/home-devices.md");
+const PAGE: &str = include_str!("../../../../docs/networking/home-devices.md");
 const SERVER: Member = Member::Server;
 const DEVICE: &str = "10.99.0.200";
 

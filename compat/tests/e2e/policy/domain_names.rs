@@ -11,7 +11,7 @@ use super::network::{Network, OUTSIDE, tcp};
 use super::rules::cluster_policy;
 use crate::hardening::blocks;
 
-const PAGE: &str = include_str!("../../../../docs/how-to/network-policy.md");
+const PAGE: &str = include_str!("../../../../docs/networking/network-policy.md");
 
 fn rules(name: &str) -> String {
     let accepted = format!("{{action: Accept, to: [{{domainNames: ['{name}']}}]}}");

@@ -4,6 +4,9 @@
 //! the pods that may leave with the node's address, and the node drops what any other address of these networks sends
 //! out of the cluster. A pod is on one list or the other as soon as its address is in its status. Before that, the
 //! node finds the address of an unguarded pod by its UID.
+//!
+//! There is a gap if the network plugin reuses an address before the API shows that its previous pod has ended. The
+//! plugin `host-local` makes that unlikely, because it assigns addresses in rotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

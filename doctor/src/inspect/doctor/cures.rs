@@ -49,7 +49,7 @@ pub(super) fn cure(reason: &str) -> &'static str {
         }
         "NoNetwork" => "correct the address, or create a VipNetwork whose networkCIDR contains it",
         "NoNodeAttached" => {
-            "connect a node to that LAN, or move the network (docs/reference/vip-networks.md#moving-to-another-lan)"
+            "connect a node to that LAN, or move the network (docs/networking/virtual-ips.md#moving-to-another-lan)"
         }
         "NoNodeForNetwork" => {
             "run an endpoint on a node of that VipNetwork, or use externalTrafficPolicy: Cluster; if the network has \

@@ -2,6 +2,8 @@
 //! destination among its allowed IPs. So a gateway's destination has to be added to the allowed IPs of the peer that
 //! the pod is behind. Since a network can be at only one peer of an interface, only the pods behind that peer are used.
 //! Allowed IPs that the interface's owner set are never moved.
+//!
+//! Only the kernel's WireGuard interfaces are detected, not those of a program in user space.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,8 @@
 //! WireGuard accepts a peer's pods only on the route that leads to them, so both ends must choose alike. They exchange
 //! no message for that: they lose the same probes. If the other end does not follow, as an older agent will not, the
 //! departure ends as soon as the controller's route may be the better one.
+//!
+//! A failed direct path is replaced without the API only if both agents run and choose the same relay.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
 //! Passes the pods' connections to an API server that DNAT cannot lead to: one on the node's loopback, as with
 //! `--node-dir`, or one without an address of the Service's family. It sees only ciphertext, and serves only this node
 //! and its pods, because a server on the loopback may be meant for nobody else.
+//!
+//! The server sees the agent's address as the source of these connections, and records that in its audit log.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};

@@ -1,5 +1,21 @@
 //! Decides whether a Service gets an address of its status or of its `externalIPs` on this node, and for which clients.
-//! Pure. `docs/reference/service-addresses.md` has the rules.
+//! Pure.
+//!
+//! The rules keep a Service from intercepting the traffic of a node or of another namespace (CVE-2020-8554). The first
+//! row that matches an external IP applies:
+//!
+//! ```text
+//! the address is                                                  the Service gets
+//! a VIP, load balancer address or cluster IP of its namespace     all connections (at a server's: not the node's own)
+//! the same of another namespace                                   nothing, on any port
+//! in a pod network, or a server's on another machine              nothing
+//! requested as a VIP, not granted, and listed by another          nothing
+//!   namespace too
+//! this machine's                                                  the ports that no program and no hostPort uses
+//! another Node's, a router's, in a gateway's destination, or a    connections that are routed here from outside
+//!   VIP that another machine had first
+//! any other                                                       those, and connections of its namespace's pods
+//! ```
 
 use std::net::IpAddr;
 

@@ -6,6 +6,9 @@
 //! ```
 //!
 //! The mark chooses the node, and no route to the device is needed. So two homes may use the same addresses.
+//!
+//! One Service cannot use the same address in two homes, and a node cannot reach a device that has one of the node's
+//! own addresses.
 
 use ipnet::IpNet;
 use litek8s_nft::{

@@ -1,5 +1,5 @@
 //! The part of the table that does not depend on any Service: hooks, lookups and source NAT.
-//! `docs/internals/dataplane.md` describes it.
+//! `docs/networking/firewalls.md` lists its priorities.
 //!
 //! No packet mark is used, so none can collide with those of VIPs or of other programs: source NAT is decided by the
 //! connection's status and by where the packet goes.

@@ -1,4 +1,4 @@
-//! The names and numbers that the tunnel has in the kernel. `docs/internals/dataplane.md` lists them.
+//! The names and numbers that the tunnel has in the kernel. `docs/networking/firewalls.md` lists them.
 
 pub(crate) use crate::marks::{DEVICE_BIT, ENTRY_NODE, REMOTE_NODE};
 

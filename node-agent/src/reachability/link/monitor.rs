@@ -5,6 +5,10 @@
 //! - A node is *absent* when none of its addresses answers the quick rounds of a [`Silence`], while the router does. So
 //!   a node that has merely lost the VIP is not absent. Its own addresses alone would not show that: if they are on
 //!   another interface, they do not answer by IPv6 or with `arp_ignore`.
+//!
+//! If a node's own addresses never answer on the VipNetwork, it is found absent when all of its probed VIPs go silent.
+//! A node whose link fails without losing its carrier, and which still reaches the API, loses its VIPs only if two
+//! monitors find it absent and the controller acts before its next renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The objects and the routers' configurations of `docs/how-to/bgp.md`, unchanged.
+//! The objects and the routers' configurations of `docs/networking/bgp.md`, unchanged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::{VIPS, await_condition, patch, routers};
 use crate::failures::{NODE_1, NODE_2, START_TIMEOUT, await_served, get, service, start, web};
 use crate::manifests::dual_config;
 
-const PAGE: &str = include_str!("../../../../../docs/how-to/bgp.md");
+const PAGE: &str = include_str!("../../../../../docs/networking/bgp.md");
 const PEER: &str = "bgppeer/router";
 const VIP: &str = VIPS[0];
 /// Longer than a node keeps its VIPs without a session while other nodes have one.

@@ -3,6 +3,9 @@
 //! The link stays while its router is off, while its nodes are elsewhere or deleted, and when a second home with the same
 //! addresses joins the cluster. Its router changes only when the attached nodes hear a new one, and the link itself only
 //! when the owner asks for that.
+//!
+//! Routers with the same MAC address, such as VRRP routers with one ID, cannot be told apart. And if all running nodes
+//! are carried to a LAN with the same addresses that has never had a node, that looks like a new router.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! The rules that decide whether a VIP stays on its node. They are tried in order, and the first that has an opinion
-//! decides. `litek8s vip explain` prints that rule's name, and docs/reference/virtual-ips.md lists the names for users.
+//! decides. `litek8s vip explain` prints that rule's name, and docs/networking/virtual-ips.md lists the names.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! The variants of failover, with the controller and the agents together in virtual time. The times are those of
-//! `docs/internals/vip-failover.md`.
+//! The variants of failover, with the controller and the agents together in virtual time.
 
 use std::net::IpAddr;
 use std::time::Duration;

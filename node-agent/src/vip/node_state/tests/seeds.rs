@@ -1,5 +1,5 @@
 //! Random faults in the simulated cluster. An address may have two holders only as long as
-//! `docs/internals/vip-failover.md` allows, and once the faults are over it has one, which the API names.
+//! the module `election` allows, and once the faults are over it has one, which the API names.
 //!
 //! `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` runs one. A seed that fails prints its faults.
 
