@@ -177,7 +177,7 @@ test-vm: ## Test with WireGuard, cgroup v2 and NFS in a virtual machine: the dev
 	@scripts/upstream.sh vm
 
 .PHONY: test-install
-test-install: ## Install, upgrade, reboot and uninstall two virtual machines with systemd, as docs/how-to/install-cluster.md says
+test-install: ## Install, upgrade, reboot and uninstall two virtual machines with systemd, as docs/install/by-hand.md says
 	@scripts/tools.sh install
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --release --locked -p litek8s
 	@PYTHONPATH=compat python3 compat/install/two_machines.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}"
@@ -189,7 +189,7 @@ test-lxc: ## Install a server and run pods in an unprivileged LXC container; VM=
 	@PYTHONPATH=compat python3 compat/lean_hosts/test_lxc.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/release/litek8s}" $(if $(VM),--vm)
 
 .PHONY: test-hosts
-test-hosts: ## Install, serve, lose power and uninstall on each host of docs/reference/installer.md (only HOST=arm64)
+test-hosts: ## Install, serve, lose power and uninstall on each host of compat/install/host_kinds.py (only HOST=arm64)
 	@scripts/tools.sh hosts
 	@PYTHONPATH=compat python3 compat/install/each_host.py $(HOST)
 

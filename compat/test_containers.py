@@ -1,4 +1,4 @@
-"""Runs docs/how-to/containers.md unchanged with Docker, and its single container with Podman too.
+"""Runs docs/install/containers.md unchanged with Docker, and its single container with Podman too.
 
 A user without privileges runs the page's commands. Debian's nginx takes the place of the published image.
 """
@@ -19,7 +19,7 @@ from harness.objects import busybox, manifest
 from harness.programs import ROOT, TOOLS, prepare_process
 from harness.waiting import eventually, expect
 
-PAGE = ROOT / "docs/how-to/containers.md"
+PAGE = ROOT / "docs/install/containers.md"
 COMPOSE_FILE = "docs/samples/containers/compose.yaml"
 # Writes down how it was started and stopped.
 DATABASE = 'trap "echo term >>/data/log; exit" TERM; echo start >>/data/log; while sleep 0.2; do :; done'

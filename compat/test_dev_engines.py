@@ -1,4 +1,4 @@
-"""A user who is not root runs dev clusters through Docker or Podman, as docs/how-to/dev-clusters.md says. Needs root.
+"""A user who is not root runs dev clusters through Docker or Podman, as docs/install/dev-clusters.md says. Needs root.
 
 The engine and the user are on a host of the test's own. `vm` runs Docker on cgroup v2, in an emulated machine.
 """
@@ -21,7 +21,7 @@ from harness.manual import Manual
 from harness.programs import BUSYBOX, ROOT, TOOLS, prepare_process, run
 from harness.waiting import IS_EMULATED, TIMEOUT, eventually, expect, wait_for
 
-PAGE = ROOT / "docs/how-to/dev-clusters.md"
+PAGE = ROOT / "docs/install/dev-clusters.md"
 CONTAINER, WELCOME = "litek8s-dev-default", "Welcome to nginx\n"
 
 
@@ -297,8 +297,8 @@ def as_root(laptop):
 
 
 def own_container(laptop):
-    """The command of docs/how-to/ci.md runs a cluster in the user's own container, also after a restart."""
-    script = Manual(PAGE.with_name("ci.md")).next("A cluster as a container", VERSION=laptop.image.split(":")[-1])
+    """The command of docs/install/dev-clusters.md runs a cluster in the user's own container, also after a restart."""
+    script = Manual(PAGE).next("A cluster as a container", VERSION=laptop.image.split(":")[-1])
     laptop.show(script)
     kubectl = "kubectl --kubeconfig kubeconfig"
     laptop.sh(f"{kubectl} create deployment web --image=app:1")

@@ -1,4 +1,4 @@
-"""Each row of security.md's tables of credentials and ports has tests, and those exist.
+"""Each row of the security model's tables of credentials and ports has tests, and those exist.
 
 The tests of a credential use it, revoke it as its row says, and see it refused.
 Those of a port are served there, and refused.
@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-PAGE = Path("docs/reference/security.md")
+PAGE = Path("docs/security/model.md")
 SERVER = "apiserver/tests/server"
 E2E = "compat/tests/e2e"
 

@@ -3,6 +3,7 @@
 Each binary gets a tarball, or a zip file for Windows. Those for Linux also get a Debian package and the two container
 images as OCI archives. The Helm chart, the install scripts and SHA256SUMS are written once. It never runs a binary.
 Times are those of SOURCE_DATE_EPOCH or of the last commit.
+Docker's classic image store loads an archive of both architectures under the tags VERSION-amd64 and VERSION-arm64.
 """
 
 import argparse

@@ -5,6 +5,13 @@
 # LITEK8S_BIN names binaries that were built elsewhere, separated by colons; then nothing is built.
 # RELEASE_IMAGE is the repository that the chart names as its image.
 # RELEASE_URL and RELEASE_PUBLIC_KEY are built into `litek8s cluster`: where the release will be, and the SSH key that will sign it.
+# LITEK8S_NODE_IMAGE is the repository from which `litek8s dev` pulls the node image. Neither repository includes a tag.
+# LITEK8S_GIT_COMMIT is the commit that /version reports.
+# With micromamba, the Linux builds link against glibc 2.28. Without the other architecture's Rust target, the build
+# unpacks Debian's rustc-web, which must be new enough; a missing macOS or Windows target needs conda-forge's rust-src.
+# The licence notices and the bill of materials always describe this checkout, also with LITEK8S_BIN.
+# Whoever publishes the images must offer the source of their Debian packages. Those are named in
+# /usr/share/doc/litek8s/LIBRARIES of the chart's image, and in /var/lib/dpkg/status.d of the node image.
 # RELEASE_TAG, if set, must be "v" and the version in Cargo.toml.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -203,7 +203,7 @@ class Owner:
         expect(sleepers() == before, f"the pods' processes were {before}, and are {sleepers()}")
 
     def by_hand(self, name: str, *flags: str, token: str = "") -> None:
-        """Installs a machine as docs/how-to/install-cluster.md does."""
+        """Installs a machine as docs/install/by-hand.md does."""
         machine = self.fleet.machines[name]
         run("cp", "--recursive", self._releases.directory / "dist", machine.file("/root"))
         join = ["--token-file", "/dev/stdin"] if token else []

@@ -41,11 +41,17 @@ def remove_placeholder(cluster: Cluster) -> None:
 
 
 class Manual:
-    """Hands out each block of shell commands once, in the order of its section."""
+    """Hands out each block of shell commands once, in the order of its section.
 
-    def __init__(self, page: Path) -> None:
+    Tests that share a page each take the sections from the heading `start` up to, but without, the heading `stop`.
+    """
+
+    def __init__(self, page: Path, start: str = "", stop: str = "") -> None:
         self._blocks: dict[tuple[str, str], list[str]] = {}
-        for section in page.read_text().split("\n## ")[1:]:
+        text = page.read_text()
+        begin = text.index(f"\n## {start}\n") if start else 0
+        end = text.index(f"\n## {stop}\n") if stop else len(text)
+        for section in text[begin:end].split("\n## ")[1:]:
             heading = section.split("\n", 1)[0]
             for language, block in re.findall(r"^```(\w+)\n(.*?)^```", section, re.DOTALL | re.MULTILINE):
                 self._blocks.setdefault((heading, language), []).append(block)

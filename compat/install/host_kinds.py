@@ -1,4 +1,4 @@
-"""The hosts of docs/reference/installer.md: what runs on each before litek8s, and has to go on working."""
+"""The hosts that installations are tested on: what runs on each before litek8s, and has to go on working."""
 
 from host_scenario import IMAGE, HostScenario, in_pod, url
 from lan import ROUTER

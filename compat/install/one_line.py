@@ -1,4 +1,4 @@
-"""Follows docs/how-to/install-release.md on two virtual machines: one_line.py BINARY
+"""Runs the scripted installs of docs/install/by-hand.md on two virtual machines: one_line.py BINARY
 
 This process serves a signed release of the binary, on a network without a way out. The machines have Debian's
 cloud-init, which reads its data from their disks. If a step fails, their journals are in .tools/install.
@@ -60,7 +60,7 @@ class OneLine:
     def __init__(self, lan: Lan, directory: Path) -> None:
         self.lan, self.directory, self.kubeconfig = lan, directory, directory / "kubeconfig"
         lan.environment |= {"HOME": str(directory), "KUBECONFIG": str(self.kubeconfig), "LC_ALL": "C.UTF-8"}
-        self.manual = Manual(ROOT / "docs/how-to/install-release.md")
+        self.manual = Manual(ROOT / "docs/install/by-hand.md", start="With one line")
         self.machines = self.server, self.agent = Machine(directory, SERVER), Machine(directory, AGENT)
         self.root = unpack_root("cloud", directory)
         self.archive = next((directory / "www/release").glob("*.tar.gz"))
@@ -92,8 +92,8 @@ class OneLine:
     def start(self) -> None:
         self.boot(self.server)
         self.server.run("cloud-init status --wait --long")
-        self.laptop_line = self.manual.next("On a laptop", RELEASE_URL=RELEASE_URL)
-        self.server_line = self.manual.next("On the cluster's machines", RELEASE_URL=RELEASE_URL)
+        self.laptop_line = self.manual.next("With one line", RELEASE_URL=RELEASE_URL)
+        self.server_line = self.manual.next("With one line", RELEASE_URL=RELEASE_URL)
 
     def installed(self, machine: Machine) -> list[str]:
         return machine.run(f"{INSTALLED} 2>/dev/null || true").splitlines()

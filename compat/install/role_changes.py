@@ -1,4 +1,4 @@
-"""Follows docs/how-to/change-role.md on machines in namespaces: role_changes.py BINARY
+"""Changes roles as docs/install/by-hand.md says, on machines in namespaces: role_changes.py BINARY
 
 One machine goes through every role while its pod keeps running with a volume.
 """
@@ -44,12 +44,13 @@ class RoleChanges:
     def __init__(self, fleet: Fleet) -> None:
         self.fleet = fleet
         self.first, self.second, self.machine = fleet.add(ADDRESSES)
-        page = Manual(ROOT / "docs/how-to/change-role.md")
-        self.to_server = page.next("From agent to server", SERVER=self.first.address).strip()
-        self.removal = page.next("From server to agent", NAME=NODE)
-        self.to_agent = page.next("From server to agent", SERVER=self.first.address).strip()
-        self.to_witness = page.next("From server to witness", SERVER=self.first.address).strip()
-        page.next("Check the result")
+        heading = "Change a machine's role"
+        page = Manual(ROOT / "docs/install/by-hand.md", start=heading, stop="With one line")
+        self.to_server = page.next(heading, SERVER=self.first.address).strip()
+        self.removal = page.next(heading, NAME=NODE)
+        self.to_agent = page.next(heading, SERVER=self.first.address).strip()
+        self.to_witness = page.next(heading, SERVER=self.first.address).strip()
+        page.next(heading)
         expect(not page.unused(), f"the page has commands that are not tested: {page.unused()}")
 
     def steps(self) -> list[Callable[[], None]]:

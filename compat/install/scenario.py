@@ -1,4 +1,4 @@
-"""An installation's life on two machines: by docs/how-to/install-cluster.md, then from units written by hand."""
+"""An installation's life on two machines: by docs/install/by-hand.md, then from units written by hand."""
 
 import base64
 import shlex

@@ -98,7 +98,8 @@ def main() -> None:
         directory = Path(name)
         files = package(Path(sys.argv[1]), directory)
         machines = server, agent = Machine(directory, SERVER), Machine(directory, AGENT)
-        scenario = Scenario(server, agent, Manual(ROOT / "docs/how-to/install-cluster.md"), first_manual(directory))
+        manual = Manual(ROOT / "docs/install/by-hand.md", stop="Change a machine's role")
+        scenario = Scenario(server, agent, manual, first_manual(directory))
         upgrades = [step for release in RELEASES for step in ReleaseUpgrade(scenario, release).steps()]
         steps = scenario.steps() + upgrades + scenario.takeovers()
         play("two machines", machines, lambda: boot(server, agent, directory, files), steps)

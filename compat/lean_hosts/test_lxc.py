@@ -1,4 +1,4 @@
-"""Installs a server in an unprivileged LXC container, as docs/how-to/proxmox.md says: test_lxc.py BINARY [--vm]
+"""Installs a server in an unprivileged LXC container, as docs/install/containers.md says: test_lxc.py BINARY [--vm]
 
 With --vm the container's host is an emulated machine, which has Debian's kernel, loadable modules and cgroup v2.
 """

@@ -78,7 +78,7 @@ HEADERS: list[Json] = [
     {"typ": "at+jwt"},
     {"crit": ["x"], "x": 1},
 ]
-# What only litek8s refuses; docs/reference/oidc.md has the reasons.
+# What only litek8s refuses; docs/security/users.md lists the main cases.
 STRICTER = {
     "claims: email=''",
     "claims: email=None",

@@ -1,4 +1,4 @@
-"""The chart in a cluster, handled as in docs/how-to/install-chart.md, and the workloads that the checks use."""
+"""The chart in a cluster, handled as in docs/install/chart.md, and the workloads that the checks use."""
 
 import os
 import sys

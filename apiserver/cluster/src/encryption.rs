@@ -5,6 +5,9 @@
 //! versions or key generations work together. In a cluster from before encryption, the leader asks for the first generation
 //! once every member has answered.
 //!
+//! This protects against reading the files, not against writing them: plaintext entries are still accepted. The log
+//! also shows the names of deleted Secrets. A witness rotates last, because rotating empties the log that it keeps.
+//!
 //! ```text
 //! secrets-encrypt rotate ─► any server ─► generation N in a ConfigMap ─► each server: new key, new files, old key deleted
 //!                                                        leader ─► Raft port ─► the witness, which sees no objects

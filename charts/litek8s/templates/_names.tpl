@@ -32,7 +32,7 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version | replace 
 {{- end }}
 
 {{- define "litek8s.image" -}}
-{{- $repository := required "image.repository: no image is published; build one with scripts/image.sh, push it and name it here (docs/how-to/install-chart.md)" .Values.image.repository -}}
+{{- $repository := required "image.repository: no image is published; build one with scripts/image.sh, push it and name it here (docs/install/chart.md)" .Values.image.repository -}}
 {{- if .Values.image.digest -}}
 {{ $repository }}@{{ .Values.image.digest }}
 {{- else -}}

@@ -91,7 +91,7 @@ pub(crate) fn of_metallb(kind: &str, spec: &Value) -> Option<Judgement> {
         "BFDProfile" => "BFD is not supported: shorten the BgpPeer's hold time",
         _ => return None,
     };
-    Some((Verdict::Note, format!("without MetalLB, {instead} (docs/how-to/migration.md)")))
+    Some((Verdict::Note, format!("without MetalLB, {instead} (docs/install/migration.md)")))
 }
 
 /// The counterparts of what a container of kube-vip has enabled.

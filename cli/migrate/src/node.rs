@@ -10,7 +10,7 @@ use crate::report::{Judgement, Verdict};
 
 /// k3s' uninstall script deletes it.
 const K3S_STORAGE: &str = "/var/lib/rancher/k3s/storage";
-/// Where docs/how-to/migration.md moves it to.
+/// Where docs/install/migration.md moves it to.
 const KEPT_STORAGE: &str = "/var/lib/k3s-volumes";
 
 /// The pod that an object is, or makes.

@@ -160,7 +160,7 @@ impl Report {
 
     /// Says why the check has not passed.
     pub(crate) fn ensure_passed(&self) -> anyhow::Result<()> {
-        ensure!(self.is_clear(), "not everything can move as it is: see docs/how-to/migration.md");
+        ensure!(self.is_clear(), "not everything can move as it is: see docs/install/migration.md");
         ensure!(
             self.has_judged(),
             "no object could be checked: check the running cluster, with --kubeconfig"

@@ -1,4 +1,5 @@
-//! The jobs of docs/how-to/ci.md, in namespaces that imitate a privileged container. Its loopback is also the internet.
+//! The jobs of docs/install/dev-clusters.md, in namespaces that imitate a privileged container. Its loopback is also
+//! the internet.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::dev_cluster::{Started, left_of};
 
-const PAGE: &str = include_str!("../../../docs/how-to/ci.md");
+const PAGE: &str = include_str!("../../../docs/install/dev-clusters.md");
 const JOB: &str = "/run/job";
 const USER: u32 = 65534;
 const INTERNET: [u8; 4] = [198, 51, 100, 80];
@@ -58,7 +59,8 @@ fn job(script: &str, sudo: bool) -> Command {
 }
 
 fn example(number: usize) -> Result<&'static str> {
-    let block = PAGE.split("```sh\n").nth(number).and_then(|rest| rest.split_once("```"));
+    let (_, jobs) = PAGE.split_once("\n## Run a cluster in CI\n").context("the page lacks the heading")?;
+    let block = jobs.split("```sh\n").nth(number).and_then(|rest| rest.split_once("```"));
     Ok(block.context("the page lacks the example")?.0)
 }
 

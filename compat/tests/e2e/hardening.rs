@@ -1,4 +1,4 @@
-//! A cluster with the settings of `docs/how-to/hardening.md`, in which `docs/how-to/lend-a-namespace.md` is followed.
+//! A cluster with the settings of `docs/security/hardening.md`, in which `docs/security/users.md` is followed.
 //! Only the first server has the settings; the second one, the node and the load balancer come after it.
 
 use std::fs;
@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Background, Cluster, Kubectl, eventually, litek8s, tool};
 use litek8s_lab::{Lab, LabOptions, Layout, Member, Role, Runtime};
 
-const HARDENING: &str = include_str!("../../../docs/how-to/hardening.md");
-const LENDING: &str = include_str!("../../../docs/how-to/lend-a-namespace.md");
+const HARDENING: &str = include_str!("../../../docs/security/hardening.md");
+const USERS: &str = include_str!("../../../docs/security/users.md");
 const SAMPLE: &str = include_str!("../../../docs/samples/lending/namespace.yaml");
 const NODE: Member = Member::Node(1);
 const RUN: &str = "run web --image localhost/busybox:debian";
@@ -30,7 +30,8 @@ async fn a_hardened_cluster_lends_a_namespace() -> Result<()> {
     };
     let cluster = Cluster::of(Lab::builder(options).runtime(Runtime::Auto)).await?.load(&["busybox"])?;
     fs::write(files.join("namespace.yaml"), SAMPLE)?;
-    let steps = blocks(LENDING, "sh");
+    let (lending, _) = USERS.split_once("\n## Log in with").context("the page lacks the heading")?;
+    let steps = blocks(lending, "sh");
     let (take_back, lend) = steps.split_last().context("the page has no commands")?;
     let printed = shell(&cluster, files, &lend.concat())?;
     ensure!(printed.contains("alice has the role edit in the namespace alice"), "{printed}");

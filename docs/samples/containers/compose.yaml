@@ -1,4 +1,4 @@
-# A server and two agents, each in a container. The steps are in docs/how-to/containers.md.
+# A server and two agents, each in a container. The steps are in docs/install/containers.md.
 name: litek8s
 
 x-node: &node

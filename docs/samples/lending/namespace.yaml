@@ -1,4 +1,4 @@
-# A namespace for the user alice. docs/how-to/lend-a-namespace.md explains each object.
+# A namespace for the user alice. docs/security/users.md explains each object.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,5 +1,9 @@
 //! Reports when another program's pod network forwards past nftables and routing rules, which egress and gateways
 //! depend on. It probes only beside a kubelet, and only while one of those features is in use.
+//!
+//! The probe pings a few pods from 192.0.0.8 or 100::8, which no host has, and watches where the replies go. They
+//! should reach nftables, which drops them. A reply that leaves the node proves a bypass. If no reply appears at all, a
+//! network policy may be the cause, so the bypass is only suspected. A node without pods cannot be probed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -90,7 +90,7 @@ impl Source {
             format!(
                 "the snapshot has other keys than this server ({}). If you rotated them or revoked a machine \
                  after the snapshot, the old keys will work again: see \"Restoring a snapshot from before the \
-                 revocation\" in docs/reference/revocation.md",
+                 revocation\" in docs/security/lost-machine.md",
                 replaced.join(", ")
             )
         })

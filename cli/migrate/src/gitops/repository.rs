@@ -1,4 +1,7 @@
 //! Reads the files of a repository. It never writes, and resolves no reference that leaves the repository.
+//!
+//! Files are read as they are on disk, whichever branch an object names, and `.sourceignore` is not read. A Git source
+//! counts as this repository if its path exists here, unless its name differs from those of all of Git's remotes.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The kernel features that a node uses, and what needs each of them. `docs/reference/hosts.md` shows the same list.
+//! The kernel features that a node uses, and what needs each of them. `docs/install/requirements.md` lists them too.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_feature() {
-        let page = include_str!("../../../../docs/reference/hosts.md");
+        let page = include_str!("../../../../docs/install/requirements.md");
         for Feature { modules, options, .. } in &FEATURES {
             for name in modules.split_whitespace().chain(options.split(", ")) {
                 assert!(page.contains(&format!("`{name}`")), "{name}");
