@@ -71,7 +71,7 @@ The images are \`$image:$version\` for the chart, and \`$node_image:$version\` f
 \`SHA256SUMS\` is signed with the key \`$(cut -d' ' -f2- "$scratch/signers")\`.
 
 See [what has changed]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$tag/CHANGELOG.md), and
-[the upgrade notes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$tag/docs/how-to/upgrading.md).
+[the upgrade notes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$tag/docs/operate/upgrades.md).
 END
 }
 

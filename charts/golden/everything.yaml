@@ -1331,7 +1331,7 @@ spec:
         -
           alert: VipProblem
           annotations:
-            description: 'AddressConflict: another machine has the address. docs/how-to/troubleshooting.md
+            description: 'AddressConflict: another machine has the address. docs/operate/troubleshooting.md
               lists the reasons.'
             summary: '{{ $value }} virtual IPs on {{ $labels.node }}: {{ $labels.reason }}'
           expr: sum by (node, instance, reason) (litek8s_agent_vip_problems) > 0
@@ -1435,7 +1435,7 @@ spec:
         -
           alert: VipNodeTamperedWith
           annotations:
-            description: 'Often a network manager or a firewall''s reload: docs/how-to/troubleshooting.md.'
+            description: 'Often a network manager or a firewall''s reload: docs/operate/troubleshooting.md.'
             summary: Something on {{ $labels.node }} keeps undoing the agent's configuration
           expr: increase(litek8s_agent_drift_repairs_total[15m]) > 10
           labels:

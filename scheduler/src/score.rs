@@ -1,4 +1,6 @@
 //! The best of the nodes on which a pod may run. Each score is between 0 and 100, and has kube-scheduler's weight.
+//!
+//! Unlike in kube-scheduler, a tie goes to the node with the fewest pods, and then to the first name.
 
 use k8s_openapi::api::core::v1::PodSpec;
 use litek8s_podspec::{self as podspec, CPU, MEMORY, Resources};

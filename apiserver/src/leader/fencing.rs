@@ -2,7 +2,7 @@
 //!
 //! The release is one write to that Lease, on the condition that it is still unchanged. So of a release and a late
 //! renewal only one succeeds, and a later renewal learns of the release. The rest follows from the stored list, also under
-//! a new leader. `docs/internals/fencing.md` has the node's side.
+//! a new leader. The kubelet's module `fence` is the node's side.
 
 mod release;
 

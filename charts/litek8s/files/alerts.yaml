@@ -20,7 +20,7 @@ rules:
     labels: {severity: warning}
     annotations:
       summary: "{{ $value }} virtual IPs on {{ $labels.node }}: {{ $labels.reason }}"
-      description: "AddressConflict: another machine has the address. docs/how-to/troubleshooting.md lists the reasons."
+      description: "AddressConflict: another machine has the address. docs/operate/troubleshooting.md lists the reasons."
   - alert: VipNetworkDisabled
     expr: litek8s_vip_network_ready == 0
     for: 5m
@@ -100,7 +100,7 @@ rules:
     labels: {severity: warning}
     annotations:
       summary: "Something on {{ $labels.node }} keeps undoing the agent's configuration"
-      description: "Often a network manager or a firewall's reload: docs/how-to/troubleshooting.md."
+      description: "Often a network manager or a firewall's reload: docs/operate/troubleshooting.md."
   - alert: VipMarkConflict
     expr: litek8s_agent_mark_conflicts > 0
     for: 5m

@@ -11,7 +11,7 @@ use crate::report::{Judgement, Verdict};
 const OWN_GROUPS: [&str; 4] =
     ["litek8s.dev", "netwrangler.dev", "policy.networking.k8s.io", "k8s.cni.cncf.io"];
 const GPU_TOOLKIT: &str = "the operator's toolkit configures containerd, which nodes do not have: install NVIDIA's driver and \
-    container toolkit on the hosts, and run its device plugin instead of the operator (docs/how-to/devices.md)";
+    container toolkit on the hosts, and run its device plugin instead of the operator (docs/workloads/pods.md)";
 /// By group and kind: operators that depend on the node, and have never been run on litek8s.
 const UNTESTED: [(&str, &str, &str); 6] = [
     ("nvidia.com", "ClusterPolicy", "NVIDIA's GPU operator expects containerd or CRI-O"),

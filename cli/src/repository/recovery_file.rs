@@ -1,5 +1,5 @@
 //! The recovery file: everything that a restore needs after a total loss, except the repository itself. It is a stored
-//! format, described in docs/reference/recovery.md. No error quotes its content.
+//! format, described in docs/operate/backups.md. No error quotes its content.
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,15 @@
 //!
 //! The leader stores such renewals later, for readers that have only the API. It marks those writes, which are no sign
 //! of life to an observer: it has had the heartbeats themselves.
+//!
+//! Only an agent that has joined with a token sends heartbeats. It still writes its Lease when its reports change, when
+//! it has just connected, and after a renewal has failed or a server has refused a heartbeat. A server refuses if the
+//! built-in controllers do not hold their Lease, if it cannot reach the leader, or if the stored Lease has another
+//! digest.
+//!
+//! While heartbeats are on time, the leader stores them every 10 s, with a duration that is 10 s longer. If a node
+//! fails together with the leader, its Lease keeps that duration, so commands call its agent silent only after up to
+//! 17.5 s. Verdicts and VIPs do not wait for that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

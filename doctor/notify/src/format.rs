@@ -107,7 +107,7 @@ fn escape_for_chat(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('@', "@\u{200b}")
 }
 
-/// The format `json`, which docs/reference/notifications.md describes.
+/// The format `json`, which docs/operate/monitoring.md describes.
 fn plain(cluster: &str, text: &Text, message: Option<&Message>, now: Timestamp) -> Value {
     let changes = message.map(|message| message.changes.as_slice()).unwrap_or_default();
     let problems = changes.iter().map(|change| {

@@ -1,5 +1,13 @@
 //! What server, agent and commands must read alike about a fenced pod: one that runs only while its node renews a
-//! lease, and so can be replaced when that node falls silent. See `docs/internals/fencing.md`.
+//! lease, and so can be replaced when that node falls silent.
+//!
+//! A pod is released only after it has stopped. The node reads its clock before it sends a renewal, and kills the pod
+//! 20 s later; a watchdog resets the machine after another 8 s. The leader counts 30 s from when it sees that renewal
+//! stored. This needs clocks that run at nearly the same rate, but no agreement on the time. Renewals are always stored
+//! before they count, so a heartbeat never renews a Lease that has them.
+//!
+//! A machine that was paused runs the pod until it notices the expiry. That takes milliseconds if its clock has counted
+//! the pause, and otherwise until a server answers, or at most the duration of a lease.
 
 use std::time::Duration;
 

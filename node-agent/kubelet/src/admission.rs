@@ -1,6 +1,10 @@
 //! Whether a pod that was bound to the node may run on it, and whether new resources of a running one fit. Pure.
 //!
 //! The scheduler has decided the same before, but it may have been bypassed, or may not have known all.
+//!
+//! A pod waits for room that terminating pods will free, because rejecting it would fail a Job's pod for a brief
+//! overlap. A pod that has started here is never rejected: its data may exist only on this node, and there may be no
+//! server to replace it.
 
 use std::cmp::Reverse;
 

@@ -1,10 +1,14 @@
-//! The node's side of fencing: a pod that asks for it runs only with a lease. `docs/internals/fencing.md` has the rules.
+//! The node's side of fencing: a pod that asks for it runs only with a lease.
 //!
 //! ```text
 //! renewals (one for the node) ─► holder (one for each pod) ─► the sandbox's lease
 //!                                   ▲ Input    ▼ Output: the pod's condition, and what may start
 //!                                   the pod's worker
 //! ```
+//!
+//! The lease is a timer that the pod's supervisor and a child of that enforce, so it also ends while the agent is
+//! stalled. Killing the pod does not free its storage. The agent unmounts its volumes in the time until the release,
+//! but the leader does not wait for that, because it cannot learn of it.
 
 mod holder;
 mod obstacle;

@@ -2,6 +2,10 @@
 //!
 //! The node may have been off for any time, and its pods may have been replaced. So a pod starts only if a replacement
 //! can run beside it, or cannot run on another node.
+//!
+//! Without a server, the agent first restores everything that restricts traffic: policies, the routes of gateways and
+//! required egress. Services and DNS follow, then pods, and VIPs last. A pod also waits if a file that it depends on is
+//! missing or damaged, such as its checkpoint, its saved objects, the pods' addresses or the node's policies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,11 @@
 //! Which snapshots have expired. The policy is that of `restic forget`, for each volume of each claim by itself. It counts
 //! periods that have a backup, so the backups of a claim that fails or is gone never age out.
 //! Only a snapshot that the claim's own job has reported displaces others.
+//!
+//! Any node that can add snapshots can give them any tags and any time, so a compromised one could otherwise push out
+//! the real backups. A snapshot that was not reported is kept as long as a reported one of the same date would be. The
+//! status holds a limited number of IDs, so older backups may never expire if the policy keeps more than a claim's
+//! share.
 
 use std::collections::BTreeMap;
 

@@ -114,6 +114,6 @@ pub(super) fn unread(present: &Present<'_>) -> Notice {
     Notice::new(
         "More may change, because the following could not be read.",
         BTreeSet::from_iter(present.unread.iter().cloned().chain(kinds)),
-        "The upgrade guide, docs/how-to/upgrading.md, lists all changes.",
+        "The upgrade guide, docs/operate/upgrades.md, lists all changes.",
     )
 }

@@ -1,4 +1,7 @@
 //! Who may talk to whom: the model behind `litek8s policy explain`, asked about every pair of workloads.
+//!
+//! One pod stands for each workload. A destination is checked on the ports that its pod declares, or else on those in
+//! the ingress rules of its namespace, or else on 80/TCP.
 
 mod endpoints;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `litek8s backup`, with the commands of docs/how-to/backups.md. The application has the claims `data` and `log`.
+//! `litek8s backup`, with the commands of docs/operate/backups.md. The application has the claims `data` and `log`.
 
 #[path = "restore/fixes.rs"]
 mod fixes;
@@ -19,8 +19,8 @@ use litek8s_lab::{Member, Runtime};
 use serde_json::json;
 use tempfile::TempDir;
 
-const PAGE: &str = include_str!("../../../../docs/how-to/backups.md");
-const CLUSTER_PAGE: &str = include_str!("../../../../docs/how-to/restore-cluster.md");
+const PAGE: &str = include_str!("../../../../docs/operate/backups.md");
+const CLUSTER_PAGE: &str = include_str!("../../../../docs/operate/restore.md");
 /// The page's repository, and its node.
 const FOLDER: &str = "/var/lib/cluster-backups";
 const SECOND: Member = Member::Node(2);

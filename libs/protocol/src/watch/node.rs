@@ -1,5 +1,8 @@
 //! A Node without what agents do not read. The lists below name what is left out, so a new field or annotation reaches
 //! agents without a change here.
+//!
+//! Agents do need each other's reports in `wireguard-peers`. Those give them endpoints to try, a relay without the
+//! controller, and the evidence that they are isolated.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Backs up directories that are in use, as a crash at one moment would leave them. `docs/internals/backups.md` has the reasons.
+//! Backs up directories that are in use, as a crash at one moment would leave them.
 //!
 //! 1. restic reads each directory as it is, into a partial snapshot.
 //! 2. A [`Mirror`] gets a copy of each file that has changed since before that, and a placeholder for every other.
@@ -6,6 +6,11 @@
 //! 4. restic reads the mirror, and takes the content of the placeholders from the partial snapshot.
 //!
 //! A single directory in which nothing changes needs neither mirror nor freeze.
+//!
+//! This needs no snapshots of the file system, and only the stock restic writes the repository. The last step reads
+//! nothing of the live directory, so it succeeds however busy the application is. The freeze examines the metadata of
+//! every file and compares each busy file as a whole, so it grows with the number of files and with the size of the
+//! busy ones.
 
 mod partial;
 

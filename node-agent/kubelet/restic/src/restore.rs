@@ -1,5 +1,7 @@
 //! Unpacks a snapshot, or some of its files. It takes no lock, so a repository that is full, read-only or locked can be
 //! restored from.
+//!
+//! restic 0.14 restores no holes in sparse files, and garbles the target of a link that is not UTF-8.
 
 mod intact;
 mod listing;

@@ -4,6 +4,9 @@
 //! right to delete. So a bad run has to end before that. restic reports each file, and each directory after its content, and
 //! waits for its output. With a [paced](crate::Command) pipe it is at most two lines ahead, and a claim's directory has three
 //! ancestors: while its line is handled, all files have been read and no snapshot exists.
+//!
+//! This rests on restic's behaviour, not on a documented interface. It holds for 0.14.0 and 0.18.1, and the test
+//! `a_quiet_volume_is_not_frozen_and_restic_waits_for_the_verdict` checks it for the restic on the `PATH`.
 
 use std::path::Path;
 

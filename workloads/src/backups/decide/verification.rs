@@ -4,6 +4,9 @@
 //! `restic check --read-data-subset N/T` reads the pack files whose first byte, modulo `T`, is `N - 1`. Portion `P` consists of
 //! the files whose first byte is `P` with its bits reversed. In that order, each aligned group of 2, 4, 8… portions is one
 //! such subset, so the amount can change from run to run without skipping or repeating a file.
+//!
+//! A later backup may have added packs to portions that were already read, so the pass does not verify it. A prune
+//! during a pass verifies the blobs that it moves, but their new pack may not be read until the next pass.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_crds::backup::{ANNOTATION_CHECK_REPORT, Backup, Task, Verification, Verified};

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{FOLDER, NODE, PASSPHRASE, PASSWORD, TIMEOUT, Test, WORKLOAD};
 
-const REFERENCE: &str = include_str!("../../../../../docs/reference/backups.md");
+const REFERENCE: &str = include_str!("../../../../../docs/operate/backups.md");
 const SECOND: Member = Member::Node(2);
 
 #[tokio::test]

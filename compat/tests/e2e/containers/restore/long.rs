@@ -20,7 +20,8 @@ async fn any_backup_reaches_a_bound_a_deleted_and_a_stranded_claim() -> Result<(
     let owner = Owner::new(Cluster::with_pods("restoreany", 2, Runtime::Auto, &["busybox"]).await?)?;
     owner.turn_backups_on()?;
     owner.write("later")?;
-    ensure!(owner.run(block("Run, list and check", 0)?)?.matches("(server)").count() == 2);
+    owner.run(block("Run, list and check", 0)?)?;
+    ensure!(owner.run("litek8s backup list")?.matches("(server)").count() == 2);
     owner.write("today")?;
     owner.run(&on_host(&owner, block("Without litek8s", 0)?))?;
     ensure!(owner.run("cat files/litek8s/claims/default/data/rows")? == "later");

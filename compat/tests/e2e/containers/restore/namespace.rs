@@ -1,4 +1,4 @@
-//! `litek8s restore namespace`, with the command of docs/how-to/restore-cluster.md.
+//! `litek8s restore namespace`, with the command of docs/operate/restore.md.
 
 use anyhow::{Result, ensure};
 

@@ -1,4 +1,4 @@
-//! `litek8s restore`, with the commands of docs/how-to/restore.md.
+//! `litek8s restore`, with the commands of docs/operate/restore.md.
 
 #[path = "points/long.rs"]
 mod long;
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::Owner;
 
-const PAGE: &str = include_str!("../../../../../docs/how-to/restore.md");
+const PAGE: &str = include_str!("../../../../../docs/operate/restore.md");
 
 impl Owner {
     /// Runs the first command of the page that begins with these words, and answers its question.

@@ -104,7 +104,7 @@ impl Registries {
     fn parse(text: &str, path: &Path) -> Result<Self, String> {
         // The parser's own message quotes the file, which holds passwords, and this one goes into a pod's events.
         let parsed: Option<Self> = litek8s_daemon::yaml::parse(text).map_err(|error| {
-            format!("{}: {}; see docs/how-to/images.md", path.display(), error.redacted())
+            format!("{}: {}; see docs/workloads/images.md", path.display(), error.redacted())
         })?;
         let warning =
             unknown_keys::find(text).map(|keys| format!("{}: ignored the unknown {keys}", path.display()));

@@ -1,6 +1,9 @@
 //! The `RuntimeDefault` seccomp profile: the system calls of ordinary programs, and those that a container's capabilities
 //! are for. Keyrings, io_uring, userfaultfd, kexec and swap are always refused. The OCI runtime compiles it, and ignores
 //! names that the architecture lacks.
+//!
+//! As under containerd 2, 32-bit x86 programs can still reach the refused address families through `socketcall`. Before
+//! crun 1.0 and runc 1.1, an unknown call other than `clone3` can fail with `EPERM` instead of `ENOSYS`.
 
 use serde_json::{Value, json};
 
