@@ -5,6 +5,10 @@
 //! the objects into one input, turns that into a decision with the pure function `decide`, and writes the result to the API.
 //! `policy` feeds an incremental compiler instead. `run` starts those that are enabled and makes sure, by a Lease or the
 //! API server's leader term, that only one process runs each.
+//!
+//! The VIP controller decides nothing until all of its caches are synced. It places Services that share an address as
+//! one, so failover needs to know nothing about sharing. The mesh controller lists each MeshPeer in its relay's Node,
+//! so agents need no further watch, and route a peer like one of the relay's pods.
 
 mod builder;
 mod cidr;

@@ -1,4 +1,6 @@
-//! Observes and probes a cluster, and names the cause and the cure of what is wrong. It never writes.
+//! Read-only diagnosis of a cluster. `litek8s doctor` observes and probes the cluster, and names the cause and the fix
+//! of what is wrong. [`problems`] gives the same findings lasting keys, for notifications. [`inspect`] has the snapshot
+//! that all diagnosis reads, and the commands that explain it: `litek8s tree`, `vip` and `policy explain`.
 //!
 //! ```text
 //! Snapshot, evidence, the servers' health, the nodes' probes ─► one pure check per area ─► Report

@@ -2,6 +2,9 @@
 //!
 //! It is a list of components that share one API client and import no other component. When the agent exits, traffic
 //! keeps flowing; only [`cleanup`] removes everything for good.
+//!
+//! A component reads Nodes with `Client::nodes`. `Client::watch::<Node>` would open a second watch, of untrimmed Nodes.
+//! A new setting is a method of the agent's `Builder`.
 
 mod builder;
 mod component;

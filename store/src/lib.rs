@@ -3,6 +3,9 @@
 //!
 //! [`Store::apply`] is total and deterministic: all servers that apply the same entries hold the same objects at the
 //! same revisions and give the same outcomes.
+//!
+//! Objects are shared JSON bytes in persistent maps. A list, a page or an exact earlier revision therefore costs only a
+//! pointer, and the answer to a GET is sent as it is stored.
 
 pub mod codec;
 mod command;

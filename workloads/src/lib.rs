@@ -6,6 +6,9 @@
 //! to sync. [`Controller::decide`] examines one key in one view and returns the writes that it needs. No record of pending
 //! creations is kept, because every write is visible in the next view. (Only a write that times out may appear later; a
 //! pod too many is then deleted again.) Nothing is polled: the only timers are those that decisions ask for.
+//!
+//! Two further pure controllers have interfaces of their own: [`attach`] attaches CSI volumes to nodes, and [`backups`]
+//! schedules and expires backups. [`quota`] computes what objects use of a ResourceQuota, also for admission.
 
 mod action;
 mod controllers;

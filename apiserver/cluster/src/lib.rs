@@ -3,6 +3,17 @@
 //!
 //! Nothing here serves the API. The server's routes and background tasks call into this crate. It builds for
 //! macOS and Windows too, where only those commands are used.
+//!
+//! One ConfigMap lists the desired members, and the leader reconciles Raft with it. Joining and removing are therefore
+//! idempotent, work through any server, and survive an interruption. A witness gives two servers the third vote that
+//! they lack, without the state machine, which is the expensive part of a server.
+//!
+//! Members call each other in a binary format of our own, over TLS 1.3 with certificates that only members have. Each
+//! certificate names its member's ID. The API accepts only present members. The Raft port refuses only former ones,
+//! because a lagging follower must accept a leader that it has not heard of.
+//!
+//! After a lost majority, one data directory becomes a cluster with a new ID, offline. An old server that comes back is
+//! refused by that ID, and must join again.
 
 pub mod api_vip;
 pub mod backup;

@@ -10,6 +10,9 @@
 //! kubectl        ── a published port ──────────► the API server
 //! a browser ──► the forwarder ── another one ──► the relay ──► a Service
 //! ```
+//!
+//! With a single container, pods still use our runtime, proxy and policies. All Services share one published port,
+//! because an engine cannot publish further ports of a running container.
 
 pub mod internal;
 

@@ -1,4 +1,6 @@
-//! What all client commands share: the choice of a cluster, kubectl's `KIND/NAME`, and advice after a failed request.
+//! What all client commands share: the flags that choose a cluster, kubectl's `KIND/NAME`, the flag `-o` with tables,
+//! sizes and ages ([`output`]), and advice after a failed request. [`contexts`] adds a cluster to the user's
+//! kubeconfig. No command is defined here.
 
 mod advice;
 pub mod contexts;

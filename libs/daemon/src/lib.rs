@@ -1,4 +1,7 @@
 //! What all daemons share: logs, shutdown, metrics, health, files and PKI. Nothing here knows Kubernetes objects.
+//!
+//! All TLS uses rustls with one provider, aws-lc-rs. Metrics use `prometheus-client`, because the crate `prometheus`
+//! had gone without a release for 20 months when we chose.
 
 pub mod accept;
 pub mod backoff;

@@ -1,5 +1,12 @@
 //! Kubernetes object machinery as pure functions: built-in types as data, decoding, defaults, validation, patches,
 //! server-side apply, tables, discovery and OpenAPI. Nothing here does I/O or reads a clock.
+//!
+//! One table describes the types (fields, protobuf numbers, list and merge keys, defaults), and another the kinds
+//! (verbs, columns, field selectors). Each of the functions above interprets these tables, so a new kind is a new row.
+//! Custom resources use the same interpreters with the schema of their CRD, so the two cannot drift apart.
+//!
+//! YAML is read with `serde-saphyr`, which gives `yes` and `0755` the meaning that they have for kubectl. `serde_yaml`
+//! is deprecated.
 
 pub mod field;
 pub mod gvk;

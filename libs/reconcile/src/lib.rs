@@ -1,4 +1,6 @@
-//! What all control loops do alike: work queues, label matching, backoff, timeouts by round trips, and the transition time of a condition.
+//! What all control loops do alike: work queues, label matching, backoff, timeouts by round trips, and the transition
+//! time of a condition. It also has the text forms that must equal those of Kubernetes, such as a resource's
+//! [`quantity`].
 //!
 //! It has no dependency, clock or randomness, so that the pure crates and the daemons can both use it.
 

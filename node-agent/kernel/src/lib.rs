@@ -3,6 +3,9 @@
 //!
 //! The crate executes operations and reports the kernel's state. It never decides what a node should look like:
 //! `litek8s-plan` computes the desired state and the difference.
+//!
+//! WireGuard is configured with `genetlink` and `netlink-packet-wireguard`, because `wireguard-control` is under the
+//! LGPL and refuses peers with many allowed IPs. The nftables code is our own, because `rustables` is under the GPL.
 
 mod error;
 

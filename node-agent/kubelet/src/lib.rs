@@ -7,6 +7,9 @@
 //! ```
 //!
 //! Nothing polls a container: exits come from the pod's supervisor. Containers outlive the kubelet.
+//!
+//! One agent reaches another only with a ticket for one purpose. A certificate of the cluster's CA would prove that the
+//! caller is an agent, but not what it may read.
 
 mod kubelet;
 mod options;

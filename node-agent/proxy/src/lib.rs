@@ -8,6 +8,10 @@
 //!
 //! The index also hears what needs no server: reachability, unanswered connections, probes of single endpoints, and at a
 //! start the checkpoint.
+//!
+//! LoadBalancer ports use DNAT, because a relay in the agent would hide the client's address and end with the agent.
+//! `externalIPs` leave a node's own connections to the network, because any list of protected addresses would miss some
+//! name server, proxy or registry.
 
 mod inputs;
 mod options;

@@ -4,6 +4,9 @@
 //!
 //! [`open`] chooses the implementation. The device outlives the process that opened it, until [`end`] is called or the
 //! interface is deleted.
+//!
+//! The userspace process runs `gotatun` through its typed API, on a TUN device of our own with TCP offloads.
+//! `boringtun` was rejected because it crashes when a peer is changed.
 
 mod kernel;
 mod key;

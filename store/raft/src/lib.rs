@@ -3,6 +3,9 @@
 //!
 //! [`Replica`] is the interface for the API server. Below it, `log` and `snapshot` keep files of our own formats on a
 //! [`disk::Disk`], and adapters implement openraft's storage and network traits.
+//!
+//! It needs openraft 0.10, because 0.9 has no pre-vote, leader transfer or appends that do not block. openraft's types
+//! are never written to the disk, so upgrading that library cannot change a stored format.
 #![allow(unexpected_cfgs, reason = "`make fuzz` sets `fuzzing`")]
 
 mod config;

@@ -8,6 +8,9 @@
 //!
 //! Everything that comes from a registry or an archive is untrusted: it is bounded by [`Limits`] and checked against
 //! its digest, and the kernel never follows a link in it. Several processes may use one [`Store`] at once.
+//!
+//! The distribution protocol is written here, on `reqwest`, because `oci-client` reads manifests and tokens without a
+//! size limit and has no client certificates.
 
 mod digest;
 mod error;

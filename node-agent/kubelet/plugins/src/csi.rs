@@ -1,5 +1,5 @@
 //! The node's side of the Container Storage Interface. Drivers do all mounting and, except in [`cleanup()`], all
-//! unmounting. This crate removes only empty directories and its own files.
+//! unmounting. This module removes only empty directories and its own files.
 //!
 //! ```text
 //! plugins_registry ─► registry ─► node::drivers (CSINode, topology labels)

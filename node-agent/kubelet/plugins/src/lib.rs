@@ -1,5 +1,6 @@
-//! A node's plugins: programs, mostly in pods, that serve gRPC on Unix sockets. This crate finds them, registers them and
-//! carries calls to and from them. It knows no kind of plugin and never talks to the API.
+//! A node's plugins: programs, mostly in pods, that serve gRPC on Unix sockets. [`csi`] has CSI drivers mount volumes,
+//! and [`devices`] gives containers the devices of device plugins. The other modules know neither kind: they find
+//! plugins, register them, and carry calls to and from them.
 //!
 //! ```text
 //! sockets (inotify on plugins_registry) ─► registration (one task a socket) ─► Handler

@@ -8,6 +8,8 @@
 //!
 //! Supervisors outlive the agent and its upgrades, so they do only what needs a process that stays. Everything else is
 //! the agent's, and can be found again from the state directory.
+//!
+//! containerd is not used, because it and its shims would need more memory than the API server.
 
 mod container_config;
 mod error;
