@@ -42,7 +42,7 @@ test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet,
 
 # The latest release, 0.4.0.
 RELEASE := 476077c0
-# Each part has a rule long-PART below.
+# Each part has a rule long-PART and a description ABOUT_PART below.
 LONG_PARTS := test variants faults load doc readme chart tutorial recipes ports argo-cd sim sim-mesh sim-vips nemesis upgrade soak vm install hosts windows macos
 LONG_PARTS += one-line publish
 LONG_PARTS += containers
@@ -55,6 +55,44 @@ LONG_RUN = python3 scripts/long_run.py "$$(scripts/target-dir.sh)/test-long" $(L
 test-long: ## Run the long tests that have not yet passed on this commit: only PARTS="sim soak"; AGAIN=1 repeats them
 	@scripts/tools.sh >/dev/null
 	@$(LONG_RUN) $(if $(AGAIN),--again)
+
+ABOUT_test := Everything in make test-all
+ABOUT_variants := The modules named long, except the next two parts
+ABOUT_faults := Applications under seeded faults; LITEK8S_FAULTS_MINUTES shortens it
+ABOUT_load := An hour of full load, which must move no VIP or pod
+ABOUT_doc := All examples in doc comments
+ABOUT_readme := The README's commands
+ABOUT_chart := All scenarios of the chart, on upstream Kubernetes
+ABOUT_tutorial := The tutorial, through pauses, silences and slow lines
+ABOUT_recipes := The commands and manifests of docs/recipes
+ABOUT_ports := A port scan from the internet, the LAN and a pod, compared with doctor's list
+ABOUT_argo-cd := Argo CD syncs the tutorial's objects from Git
+ABOUT_sim := Raft replicas with faults, in virtual time; SEED repeats a run
+ABOUT_sim-mesh := Meshes with faults, in virtual time; SIM_SEED repeats a run
+ABOUT_sim-vips := VIPs with faults, in virtual time; SIM_SEED repeats a run
+ABOUT_nemesis := Five real servers under faults, for a million writes; LITEK8S_NEMESIS_SEED repeats a run
+ABOUT_upgrade := A rolling upgrade from the latest release, while clients write
+ABOUT_soak := Faults of VIPs and of a home's network; SEED repeats a run
+ABOUT_vm := The kernel's WireGuard, cgroup v2 and NFS, in an emulator
+ABOUT_install := Installation by hand and upgrades, on two emulated machines
+ABOUT_hosts := Installation, traffic, a power cut and removal, on each kind of emulated host
+ABOUT_windows := The Windows command under wine, against a cluster
+ABOUT_macos := Both macOS binaries compile and link
+ABOUT_one-line := The one-line install, cloud-init and Ansible, on two emulated machines
+ABOUT_publish := The release workflow's steps against a local registry, and both install scripts
+ABOUT_containers := Nodes in containers, with Docker and with Podman
+ABOUT_dev-docker := Dev clusters without root, in Docker
+ABOUT_dev-podman := Dev clusters without root, in Podman
+ABOUT_dev-vm := Dev clusters without root, in Docker on cgroup v2, in an emulator
+ABOUT_lxc := A server with pods in an unprivileged LXC container, on this kernel and in an emulator
+ABOUT_roles := Changes of a machine's role under a running pod
+ABOUT_firewall := The command that doctor prints for a host's firewall
+ABOUT_cluster-file := All scenarios of litek8s cluster: adoption, roles, upgrades, rebuilds and bad input
+ABOUT_three-machines := One cluster file installs, upgrades and rebuilds three emulated machines
+
+.PHONY: long-list
+long-list: ## List the parts of test-long, and what each tests
+	@printf '  %-15s %s\n' $(foreach part,$(LONG_PARTS),$(part) "$(or $(ABOUT_$(part)),$(error ABOUT_$(part) is missing))")
 
 .PHONY: long-report
 long-report: ## Show the result of each part of test-long on this commit

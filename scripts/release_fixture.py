@@ -5,6 +5,14 @@
 
 It needs PYTHONPATH=compat.
 The tests are in compat/tests/e2e/releases.rs. A fixture holds no private key and no token.
+
+The tests make new keys for a fixture's placeholders. Log and snapshot are encrypted with a key that is no secret. The
+join tokens and CA keys that are sealed in the cluster do not open with the new keys, so unit tests open those of
+sealed.json instead.
+
+In a release's directory, stored.tar.gz has a data directory after `kill -9`, a backup and an agent's state. pod/ has a
+node's files about a running pod, and repository.tar.gz a restic repository. The files beside the directories are
+samples of further formats, which unit tests beside their readers open.
 """
 
 import base64

@@ -1,5 +1,14 @@
 # Builds, signs and publishes a release of this repository. Each job gets only the secret or the permission that it
 # needs, and the code of dependencies runs only in the first, which gets none.
+#
+# It publishes under the name of the repository in which it runs, so a fork needs no changes. The files go into the
+# tag's release. The container registry gets OWNER/REPOSITORY (the chart's image), OWNER/REPOSITORY-node and
+# OWNER/REPOSITORY/charts/litek8s.
+#
+# Before the first release, make an SSH key without a passphrase. Store it as the secret SIGNING_KEY of an environment
+# `release` that only tags may use, and its public half as the repository variable RELEASE_PUBLIC_KEY. Put a contact
+# into SECURITY.md. After the first release, check that the three packages in the registry are public, add the public
+# key to SECURITY.md, and replace the notes in the README and the manual that nothing is published.
 name: release
 on:
   push:

@@ -1,4 +1,8 @@
-"""Looks for tokens and the sudo password in command lines, logs and output."""
+"""Looks for tokens and the sudo password in command lines, logs and output.
+
+It searches the arguments of ssh, the journals and the files that remain on the machines. The command lines of processes
+are only sampled, five times a second.
+"""
 
 import re
 import shlex

@@ -1,6 +1,11 @@
 """A machine of namespaces that runs the host's systemd and Debian's sshd, so that the real installer works on it.
 
 It has its own disk, network, processes, cgroups, machine ID and boot ID. It shares the kernel and a read-only /usr.
+
+When it loses power, its disk loses whatever was not synced.
+
+Unlike a real machine, it has the host's processors and clock, and no D-Bus, firewall or NetworkManager. install.sh
+cannot install a package on it, and the agent can only warn about the machine-wide sysctls, which are read-only.
 """
 
 import fcntl

@@ -2,6 +2,10 @@
 
 Each of these steps is one `litek8s cluster apply` on the owner's laptop. The scenario uses a machine's console only to
 observe it, and to import the image that a registry would provide.
+
+The upgrade must restart no container, must leave a snapshot, and may delay a VIP's clients only briefly. The rebuild
+must bring back an object, the server's volume and the backups, without restarting the agents' containers. After each
+step, a second apply must change no file, daemon or container.
 """
 
 import contextlib

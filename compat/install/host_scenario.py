@@ -1,4 +1,11 @@
-"""What every host goes through: installation, a pod behind a VIP with DNS and a policy, a power cut, and removal."""
+"""What every host goes through: installation, a pod behind a VIP with DNS and a policy, a power cut, and removal.
+
+A pod must answer at a VIP, a LoadBalancer port and a hostPort, and a NetworkPolicy must close its second port. That is
+checked after the installation, a reload of the other programs, and a power cut. After `litek8s uninstall`, the host
+must be as it was. Unlike a new machine, the hosts have longer start timeouts, and arm64 has crun from the start.
+
+A new host needs a line in scripts/vm-root.sh and a class in host_kinds.py.
+"""
 
 import ipaddress
 import json

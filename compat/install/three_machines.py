@@ -2,6 +2,7 @@
 
 The release that it starts from is built once, unless LITEK8S_RELEASE_BIN names it. If a step fails, the machines'
 journals are in .tools/install. With --namespaces the machines are not emulated, which is much faster.
+That needs `scripts/tools.sh machines` and PYTHONPATH=compat.
 """
 
 import os

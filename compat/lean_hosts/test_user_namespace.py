@@ -1,4 +1,7 @@
-"""A server with its node in a user namespace, on a kernel that lacks modules at first: test_user_namespace.py BINARY"""
+"""A server with its node in a user namespace, on a kernel that lacks modules at first: test_user_namespace.py BINARY
+
+A preloaded library imitates the missing modules and a slow probe. test_lxc.py runs the same pods in a real container.
+"""
 
 import subprocess
 import sys

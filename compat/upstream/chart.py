@@ -1,6 +1,9 @@
 """Installs the real image with Helm in clusters of upstream's programs, and checks what a user of the chart expects.
 
 Needs root. The clusters are made of namespaces that have no way out; nothing of them outlasts this program.
+
+The clusters run Kubernetes from conda-forge with Debian's containerd, and have been tried only on cgroup v1. Their
+nodes cannot write the machine's sysctls. The package `networks` imitates other pod networks, such as flannel's VXLAN.
 """
 
 import argparse

@@ -5,6 +5,29 @@
 //! host's network, except for listening sockets on its loopback: the API, and the published ports of Services.
 //!
 //! The command line is that of `litek8s-dev`, which runs this crate in a container for users who are not root.
+//!
+//! `dev up --like-installer` runs the processes and flags of `litek8s install`. Without it, a server is a node only on
+//! request, and then in a second process that connects over the LAN. Pods and Services are then dual-stack, servers are
+//! given their addresses, and there is no configuration file or `--manage-firewall`.
+//!
+//! These differences from an installed cluster remain in both cases. The tests in `compat/install` cover the other
+//! side.
+//!
+//! | in the lab | why |
+//! | --- | --- |
+//! | Sysctls are not managed, so conntrack has the kernel's defaults. | Most of them would change the whole host. |
+//! | A node without a runtime does not manage a firewall. | It shares `/run`, and so firewalld, with the host. |
+//! | Nodes have no firewall or NetworkManager of their own. | Each is a new network namespace. |
+//! | A process stays dead until `dev start` or `dev up`. | Tests decide how long a fault lasts. |
+//! | The agent starts the pods' parent process. | Nodes have no systemd. |
+//! | Limits and OOM scores are inherited from the caller. | The host's programs matter more when memory runs out. |
+//! | Only the kernel and the container runtime are checked first. | The other checks concern a whole machine. |
+//! | Names and paths are given as flags. | Nodes share the host's file system, and some share its name. |
+//! | A server's data is in `/run`, or on a disk image of its own. | Tests can fill or freeze that disk alone. |
+//! | The server, or `litek8s lb`, inherits a loopback socket of the host. | The host has no route into the cluster. |
+//! | With `ipv6Only`, servers listen on `[::]`. | The machines have no IPv4 address. |
+//! | Images are pulled through a proxy, and upstream DNS needs `--egress`. | Nodes have no route to the internet. |
+//! | Kernel, processors, memory and clock are the host's. | Nodes are namespaces. |
 
 mod cable;
 mod line;

@@ -3,6 +3,9 @@
 //! `watch` keeps a `Snapshot` up to date with the user's own credentials. The pure functions of `view` turn it into the
 //! JSON that `api` serves, and the page in `page/` polls it. `guard` decides which requests are answered. Nothing but
 //! GET requests is sent to the cluster, and the browser cannot choose their paths.
+//!
+//! The page consists of ES modules without a build step, typed by `types.d.ts`. A new file needs a line in `assets`.
+//! `make e2e T=ui::` drives the page in Chromium, and `SCREENSHOTS=DIR` keeps pictures of it.
 
 mod api;
 mod assets;

@@ -68,7 +68,7 @@ fn run_pod(cluster: &Cluster, name: &str, node: &str) -> Result<String> {
     cluster.pod(name).get("{.status.podIPs[*].ip}")
 }
 
-/// A new difference needs a reason in docs/internals/testing.md.
+/// A new difference needs a reason in the head comment of cli/lab/src/lib.rs.
 fn compare_with_the_installer(cluster: &Cluster) -> Result<()> {
     let (lab, unit) = (flags_of_process(cluster, &Member::Server)?, flags_of_unit(cluster, &["server"])?);
     let expected = "config data-dir kubeconfig kubeconfig-server manage-sysctls node-dir node-name";

@@ -5,6 +5,11 @@
 //! `LITEK8S_NEMESIS_SEED=7` chooses another order of the faults, and `random` a new one. `LITEK8S_NEMESIS_MINUTES=10`
 //! makes the run longer, and `LITEK8S_NEMESIS_SERVERS=5` the cluster larger: see `make nemesis`.
 //! `LITEK8S_NEMESIS_WRITES=1000000` goes on until that many writes were acknowledged and none was lost.
+//!
+//! Each server has its own network namespace, disk and clock. Servers are killed, paused and partitioned, their disks
+//! stall, fill up or return as older copies, and their clocks jump. `litek8s-checker` then searches the clients'
+//! history for a linearizable order, and compares their lists and watches with the log. When writes are counted, each
+//! is conditional on its writer's previous one, so the loss of any is noticed.
 
 #[path = "nemesis/age.rs"]
 mod age;

@@ -1,7 +1,8 @@
 //! Runs the scenarios that inject no fault, on one cluster for each layout.
 //!
 //! These clusters have the installer's processes, flags and defaults, so the server is a node too. Set
-//! `LITEK8S_SCENARIO` to a part of a scenario's name to run only the matching ones.
+//! `LITEK8S_SCENARIO` to a part of a scenario's name to run only the matching ones, as in
+//! `LITEK8S_SCENARIO=vips:: make e2e T=a_lan_with_ipv4`.
 
 use std::time::Instant;
 

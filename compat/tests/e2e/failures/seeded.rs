@@ -10,6 +10,12 @@
 //!
 //! `LITEK8S_FAULTS_SEED=7` (or `random`) chooses other faults. A seed repeats the faults and the pauses between them,
 //! but not the cluster's own timing.
+//!
+//! The cluster has two homes behind symmetric NATs and a cloud machine, with up to three faults at a time. Without a
+//! server, only the replicas that a client's node used before count as reachable. A node whose agent is dead or stopped
+//! need not serve, and neither need its VIPs. Connections to a single replica must outlast a pause and a silent switch,
+//! except those to its VIP when a node pauses. `LITEK8S_FAULTS_OLD_AGENT` names another release's binary for the third
+//! node.
 
 #[path = "seeded/applications.rs"]
 mod applications;
