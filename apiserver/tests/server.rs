@@ -42,8 +42,6 @@ mod metrics;
 mod node_rights;
 #[path = "server/protobuf.rs"]
 mod protobuf;
-#[path = "server/released_paths.rs"]
-mod released_paths;
 #[path = "server/replacement.rs"]
 mod replacement;
 #[path = "server/restart.rs"]

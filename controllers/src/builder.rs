@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use kube::Client;
 use litek8s_liveness::heartbeat::Heartbeat;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -10,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::connect::{Handler, InProcess};
 use crate::metrics::ControllerMetrics;
 use crate::options::{ElectionOptions, Options, PolicyOptions, Settings};
-use crate::run::{OfServer, Running, built_in, run_elected, run_unelected};
+use crate::run::{OfServer, Running, built_in, run_elected};
 
 /// Controllers that are not running yet. The constructor says who makes sure that only one process runs each.
 #[must_use]
@@ -24,7 +23,6 @@ pub struct Builder {
 enum Mode {
     Replica(Options, ElectionOptions),
     InProcess(InProcess, Settings, ControllerMetrics),
-    Client(Client, Settings, ControllerMetrics),
 }
 
 impl Builder {
@@ -37,11 +35,6 @@ impl Builder {
     /// `kube-system` runs it.
     pub fn in_process(access: InProcess, settings: Settings, metrics: ControllerMetrics) -> Self {
         Self::new(Mode::InProcess(access, settings, metrics))
-    }
-
-    /// With a client of the caller, who must make sure that no other process runs them.
-    pub fn from_client(client: Client, settings: Settings, metrics: ControllerMetrics) -> Self {
-        Self::new(Mode::Client(client, settings, metrics))
     }
 
     fn new(mode: Mode) -> Self {
@@ -87,9 +80,6 @@ impl Builder {
             }
             Mode::InProcess(access, settings, metrics) => {
                 built_in(access, self.handler, settings, self.policy, self.server, metrics, shutdown)
-            }
-            Mode::Client(client, settings, metrics) => {
-                run_unelected(client, settings, policy, metrics, shutdown)
             }
         }
     }

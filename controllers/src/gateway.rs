@@ -18,11 +18,6 @@ mod metrics;
 mod status;
 
 mod control;
-mod released;
 
 pub(crate) use control::GatewayController;
-pub use decision::{Action, Decision, GatewayReport};
-pub use inputs::RouteFact;
 pub(crate) use metrics::GatewayMetrics;
-#[doc(hidden)]
-pub use released::{AgentFact, Facts, GatewayFact, PodFact, decide};

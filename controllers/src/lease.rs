@@ -32,6 +32,8 @@ use crate::writes::Tenure;
 pub(crate) use built_in::{Share, follow};
 pub(crate) use heartbeats::receive_heartbeats;
 use record::{Seen, Step};
+
+pub use record::is_shared;
 pub(crate) use standby::Standby;
 pub(crate) use vacancy::await_vacant;
 

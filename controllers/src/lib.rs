@@ -11,27 +11,24 @@
 //! so agents need no further watch, and route a peer like one of the relay's pods.
 
 mod builder;
-mod cidr;
 mod cleanup;
 mod connect;
 #[cfg(test)]
 mod cpu_time;
-mod definitions;
+mod gateway;
 mod install;
 mod kind;
-mod lease;
 mod metrics;
 mod options;
 mod policy;
-mod released;
 mod requests;
 mod run;
 mod runtime;
 mod writes;
 
-pub mod gateway;
-#[doc(hidden)]
-pub mod internal;
+pub mod cidr;
+pub mod definitions;
+pub mod lease;
 pub mod mesh;
 pub mod vip;
 
@@ -40,5 +37,5 @@ pub use cleanup::{cleanup, uninstall};
 pub use connect::{Handler, InProcess};
 pub use metrics::ControllerMetrics;
 pub use options::{ElectionOptions, Options, PolicyOptions, Settings};
-#[doc(hidden)]
-pub use released::{run, run_in_process, run_in_process_with, run_replica, run_with, run_with_client};
+pub use runtime::conditions::few;
+pub use runtime::liveness::{Heard, LeaseFact, declared_timeouts};

@@ -22,5 +22,6 @@ pub use conflict::Conflict;
 pub(crate) use control::MeshController;
 pub use decide::{Decision, decide, decide_by_cost};
 pub use facts::{NodeFact, PathReports};
+pub use gather::facts;
 pub(crate) use metrics::MeshMetrics;
 pub use pod_cidrs::PodNetworks;

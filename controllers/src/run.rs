@@ -6,7 +6,6 @@ use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
 use futures::future::{BoxFuture, try_join_all};
-use kube::Client;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
 use litek8s_liveness::heartbeat::Heartbeat;
@@ -161,21 +160,6 @@ async fn wait_for(
             shutdown.cancelled().await;
         }
     }
-}
-
-/// Runs the controllers of `settings` with the given client until `shutdown`. The caller must make sure that no other
-/// process runs them.
-pub(crate) fn run_unelected(
-    client: Client,
-    settings: Settings,
-    policy: PolicyOptions,
-    metrics: ControllerMetrics,
-    shutdown: CancellationToken,
-) -> Running {
-    let kinds = enabled(&settings, policy.policy);
-    let watches = Watches::new(writes::limited(client, None));
-    Suite { watches, settings, enforces: policy.policy, api_vips: BTreeSet::new(), privileged: None, metrics }
-        .lead(kinds, shutdown)
 }
 
 fn enabled(settings: &Settings, policy: bool) -> Kinds {

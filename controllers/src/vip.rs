@@ -15,21 +15,22 @@ pub(crate) mod placement;
 mod writes;
 
 mod control;
-pub(crate) mod released;
 
 #[cfg(test)]
 pub(crate) mod fixture;
 
 pub(crate) use control::VipController;
-pub use inputs::{ConfigFact, EndpointFact, Freed, Terminating, Unnamed};
-pub use placement::decision::{Action, Decision};
+pub use inputs::{
+    ConfigFact, EndpointFact, Freed, Inputs, Network, Objects, Terminating, Unnamed, named_pod_networks,
+};
+pub use placement::decide::decide;
+pub use placement::decision::{Action, Decision, Plan};
 pub use placement::memory::Memory;
+pub use placement::move_reason::choice_of_node;
 pub(crate) use placement::names::label;
 pub use placement::note::{Note, NoteKind, Subject};
 pub use placement::report::{AddressReport, AddressState, ConfigReport, NetworkReport, ServiceReport};
 pub use refusal::Refusal;
-#[doc(hidden)]
-pub use released::{AddressFact, Facts, NetworkFact, NodeFact, ServiceFact, decide};
 pub(crate) use writes::metrics::VipMetrics;
 
 pub use crate::runtime::Verdict;

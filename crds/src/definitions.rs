@@ -3,15 +3,13 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
 
-use crate::names;
-use crate::observed_network::ObservedNetwork;
-use crate::v1::{BgpPeer, MeshPeer, VipAddress, VipConfig, VipGateway, VipGuard, VipRoute};
+use crate::{BgpPeer, MeshPeer, VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute, names};
 
 /// Every definition of this crate.
 pub fn definitions() -> Vec<CustomResourceDefinition> {
     let mut all = vec![
         VipConfig::crd(),
-        ObservedNetwork::crd(),
+        VipNetwork::crd(),
         BgpPeer::crd(),
         VipGateway::crd(),
         VipRoute::crd(),

@@ -17,4 +17,29 @@ pub struct GatewayOnNode {
     /// Pods of the gateway that this node cannot use, each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unusable: Vec<String>,
+    /// Absent if the gateway selects no clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<ClientsOnNode>,
+    /// The destination, if it is part of the node's own LAN. The node then refuses the gateway for its own traffic, but
+    /// leads that of other nodes to its gateway pods.
+    #[serde(default, rename = "onLAN", skip_serializing_if = "Option::is_none")]
+    pub on_lan: Option<String>,
+}
+
+/// The clients of a gateway on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientsOnNode {
+    /// The `metadata.generation` of the gateway that the report describes.
+    pub generation: i64,
+    /// How many pods use the gateway.
+    pub count: usize,
+    /// Whether a kubelet starts the pods, which after a boot does not wait for the agent.
+    pub beside_kubelet: bool,
+    /// Why a selected pod can reach the destination another way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bypass: Option<String>,
+    /// What does not work for the clients, although nothing leaks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub impaired: Option<String>,
 }

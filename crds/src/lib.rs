@@ -1,5 +1,4 @@
 //! The Rust types of all custom resources, and the names of annotations and labels. This crate has no behaviour.
-//! [`v1`] has the complete type of each kind.
 //!
 //! The CustomResourceDefinitions in `crds/manifests/` are generated from these types:
 //! `cargo run -p litek8s-crds --example manifests` rewrites them, and a test compares them.
@@ -17,7 +16,6 @@ mod schema;
 pub mod attachment;
 pub mod backup;
 pub mod detection;
-pub mod extended;
 pub mod load_balancer;
 pub mod names;
 pub mod node_claims;
@@ -28,22 +26,23 @@ pub mod other_load_balancer;
 pub mod policy;
 pub mod service_annotations;
 pub mod source_ranges;
-pub mod v1;
 pub mod vip_lifetime;
 
 pub mod client_address;
 
+mod bgp_advertisement;
 mod bgp_peer;
+mod detected_link;
 mod gateway_on_node;
 mod host_ports;
 mod mesh;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod mesh_peer;
-mod observed_network;
 mod probe;
 mod selector;
 mod service_ports;
 mod shared_address;
+mod successors;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_address;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
@@ -54,14 +53,14 @@ mod vip_gateway;
 mod vip_guard;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_network;
-mod vip_placement;
 #[allow(unreachable_pub, reason = "the schema derive repeats the type inside a function")]
 mod vip_route;
 
+pub use bgp_advertisement::{AdvertiseFrom, BgpAdvertisement, NodeGateway};
 pub use bgp_peer::{BgpPeer, BgpPeerSpec, BgpPeerStatus, BgpSession};
 pub use definitions::definitions;
 pub use finding::Finding;
-pub use gateway_on_node::GatewayOnNode;
+pub use gateway_on_node::{ClientsOnNode, GatewayOnNode};
 pub use host_ports::{Port, PortProtocol, PortReport, PortReports, PortState};
 pub use mesh::{
     Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, ExternalPeer, ExternalPeers,
@@ -70,17 +69,18 @@ pub use mesh::{
     trusts_lan,
 };
 pub use mesh_peer::{MeshPeer, MeshPeerSpec, MeshPeerStatus};
-pub use observed_network::{Allocation, LinkStatus, ObservedNetwork, PoolProbe};
 pub use probe::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};
 pub use selector::{Operator, Requirement, Selector};
 pub use service_ports::ServicePorts;
-pub use vip_address::{VipAddress, VipAddressSpec, VipAddressStatus, VipEndpoint, VipService, WantedMove};
+pub use successors::Takeovers;
+pub use vip_address::{
+    VipAddress, VipAddressSpec, VipAddressStatus, VipEndpoint, VipService, VipSuccessor, WantedMove,
+};
 pub use vip_config::{
     RebalanceSpec, VipConfig, VipConfigSpec, VipConfigStatus, default_stabilization_seconds,
     default_withdraw_delay_seconds,
 };
-pub use vip_gateway::{PodSelector, VipGateway, VipGatewaySpec, VipGatewayStatus};
+pub use vip_gateway::{GatewayClients, PodSelector, VipGateway, VipGatewaySpec, VipGatewayStatus};
 pub use vip_guard::{VipGuard, VipGuardSpec};
-pub use vip_network::{NodeInterface, VipNetwork, VipNetworkSpec, VipNetworkStatus};
-pub use vip_placement::{Takeovers, VipPlacement, VipSuccessor};
+pub use vip_network::{Allocation, NodeInterface, PoolProbe, VipNetwork, VipNetworkSpec, VipNetworkStatus};
 pub use vip_route::{VipRoute, VipRoutePod, VipRouteSpec};

@@ -46,7 +46,7 @@ pub const ANNOTATION_SHARING_KEY: &str = "netwrangler.dev/allow-shared-ip";
 /// Annotation of a VipAddress whose Services allow sharing, by the controller: each as `namespace/name`, separated by
 /// commas.
 pub const ANNOTATION_SHARED_BY: &str = "netwrangler.dev/shared-by";
-/// Annotation of a shared VipAddress, by the controller: the [`route_epoch`](crate::VipPlacement::route_epoch) of the one
+/// Annotation of a shared VipAddress, by the controller: the [`route_epoch`](crate::VipAddress::route_epoch) of the one
 /// that it replaces on the same node.
 pub const ANNOTATION_ROUTE_EPOCH: &str = "netwrangler.dev/route-epoch";
 /// Annotation of a VipAddress or VipRoute: the full name behind a label that holds a hash of it.

@@ -1,6 +1,5 @@
 //! Schemas that several fields share. Their messages tell a user what is wrong with a value and what to write instead.
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use schemars::{Schema, SchemaGenerator, json_schema};
 
 /// The longest address in text, an IPv6 address with an embedded IPv4 address.
@@ -198,21 +197,6 @@ pub(crate) fn conditions(_: &mut SchemaGenerator) -> Schema {
             },
         },
     })
-}
-
-/// `definition` with the status fields of `whole`, for a kind whose status has grown since its type was released.
-pub(crate) fn with_status_of(
-    mut definition: CustomResourceDefinition,
-    mut whole: CustomResourceDefinition,
-) -> CustomResourceDefinition {
-    let [partial, whole] = [&mut definition, &mut whole].map(|definition| {
-        let schema = definition.spec.versions.first_mut()?.schema.as_mut()?.open_api_v3_schema.as_mut()?;
-        schema.properties.as_mut()?.get_mut("status")
-    });
-    if let (Some(partial), Some(whole)) = (partial, whole) {
-        partial.properties = whole.properties.take();
-    }
-    definition
 }
 
 fn integer(minimum: i64, maximum: i64) -> Schema {

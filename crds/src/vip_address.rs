@@ -127,6 +127,55 @@ pub struct VipAddressStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 10_000))]
     pub endpoints: Vec<VipEndpoint>,
+    /// The standby nodes. They take over the VIP, in this order, if its node fails while no API server is reachable.
+    /// With `bgp.advertiseFrom: ReadyNodes` they advertise it all the time. Written by the controller.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 63))]
+    pub successors: Vec<VipSuccessor>,
+    /// How many times a standby node was removed without being able to withdraw its BGP route. Each time, the other
+    /// nodes lower their MULTI_EXIT_DISC, so that routers stop using that route. Written by the controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::count")]
+    pub lost_advertisers: Option<u32>,
+}
+
+/// A standby node, which takes over the VIP if its node fails while no API server is reachable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct VipSuccessor {
+    /// The Node.
+    #[schemars(schema_with = "schema::name")]
+    pub node: String,
+    /// The interface on that node.
+    #[schemars(length(min = 1, max = 15))]
+    pub interface: String,
+    /// The packet mark. It is unique among the VIPs that the node holds or may take over.
+    #[schemars(schema_with = "schema::mark")]
+    pub firewall_mark: u32,
+    /// The route table, unique like the mark.
+    #[schemars(schema_with = "schema::table")]
+    pub route_table: u32,
+    /// The priority of the policy rule, unique like the mark.
+    #[schemars(schema_with = "schema::priority")]
+    pub routing_priority: u32,
+    /// The addresses of the pods on that node that would use the VIP as source address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 10_000), inner(length(max = 45)))]
+    pub endpoints: Vec<String>,
+}
+
+impl VipSuccessor {
+    /// A successor without endpoints.
+    pub fn new(
+        node: &str,
+        interface: &str,
+        firewall_mark: u32,
+        route_table: u32,
+        routing_priority: u32,
+    ) -> Self {
+        let (node, interface) = (node.to_owned(), interface.to_owned());
+        Self { node, interface, firewall_mark, route_table, routing_priority, endpoints: Vec::new() }
+    }
 }
 
 /// A move that would bring two nodes closer to their shares.

@@ -1,15 +1,19 @@
 //! VipNetwork: a network from which VIPs are taken, and how nodes reach it.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use std::time::Duration;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::bgp_advertisement::BgpAdvertisement;
+use crate::detected_link::DetectedLink;
 use crate::schema;
 use crate::selector::Selector;
 
 /// A network that VIPs belong to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[kube(
     group = "netwrangler.dev",
     version = "v1",
@@ -32,6 +36,13 @@ use crate::selector::Selector;
     printcolumn(name = "Free", type_ = "integer", json_path = ".status.freeAddresses"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(
+        name = "Degraded",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Degraded\")].reason"
+    ),
+    printcolumn(name = "Detected", type_ = "string", json_path = ".status.detected.networkCIDR"),
+    printcolumn(name = "BGP", type_ = "string", json_path = ".spec.bgp.advertiseFrom", priority = 1),
+    printcolumn(
         name = "Reason",
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
@@ -43,8 +54,8 @@ use crate::selector::Selector;
     validation = Rule::new("has(self.networkCIDR) || (has(self.pool) && self.pool.size() > 0)")
         .message("set pool, such as [192.168.1.50-192.168.1.59], or networkCIDR"),
     validation = Rule::new(
-        "!has(self.networkCIDR) || !has(self.gatewayIP) || !isCIDR(self.networkCIDR) || !isIP(self.gatewayIP) || \
-         cidr(self.networkCIDR).containsIP(self.gatewayIP) || \
+        "has(self.bgp) || !has(self.networkCIDR) || !has(self.gatewayIP) || !isCIDR(self.networkCIDR) || \
+         !isIP(self.gatewayIP) || cidr(self.networkCIDR).containsIP(self.gatewayIP) || \
          (cidr(self.networkCIDR).ip().family() == 6 && cidr('fe80::/10').containsIP(self.gatewayIP))"
     ).message("gatewayIP must be an address of networkCIDR, or a link-local IPv6 address").field_path(".gatewayIP"),
     validation = Rule::new(
@@ -55,7 +66,17 @@ use crate::selector::Selector;
         "!has(self.networkCIDR) || !isCIDR(self.networkCIDR) || !has(self.pool) || self.pool.all(p, \
          (p.startsWith('::') && cidr(self.networkCIDR).ip().family() == 6) || p.split('-').all(a, isIP(a) ? \
          cidr(self.networkCIDR).containsIP(a) : !isCIDR(a) || cidr(self.networkCIDR).containsCIDR(a)))"
-    ).message("pool must lie within networkCIDR").field_path(".pool")
+    ).message("pool must lie within networkCIDR").field_path(".pool"),
+    validation = Rule::new("!has(self.bgp) || (has(self.interface) && has(self.networkCIDR) && has(self.gatewayIP))")
+        .message("with bgp, set interface, networkCIDR and gatewayIP: the nodes have no address in the network, so \
+                  they cannot detect it"),
+    validation = Rule::new(
+        "!has(self.bgp) || !has(self.networkCIDR) || !has(self.gatewayIP) || \
+         !isCIDR(self.networkCIDR) || !isIP(self.gatewayIP) || \
+         (ip(self.gatewayIP).family() == cidr(self.networkCIDR).ip().family() && \
+         !cidr(self.networkCIDR).containsIP(self.gatewayIP))"
+    ).message("with bgp, gatewayIP must be the router on the nodes' interface: in the same address family as \
+               networkCIDR, but outside that network").field_path(".gatewayIP")
 )]
 pub struct VipNetworkSpec {
     /// The node interface that VIPs of this network are assigned to: 1 to 15 characters. If unset, each node uses the
@@ -98,6 +119,37 @@ pub struct VipNetworkSpec {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["nodeName"])
     )]
     pub node_interfaces: Vec<NodeInterface>,
+    /// An alternative name by which Services can request the pool. Several VipNetworks can share the name, for
+    /// example one per address family.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::name")]
+    pub pool_name: Option<String>,
+    /// Rarely needed. If unset, Services can request only addresses from `pool`, but keep those that they have. If
+    /// false, they can request any address of the network. If true, they also lose their addresses outside the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool_only: Option<bool>,
+    /// Whether Services of different namespaces may share an address of this network.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub share_across_namespaces: bool,
+    /// Advertises each VIP to the BgpPeers as a host route, instead of announcing it by ARP or neighbour advertisement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bgp: Option<BgpAdvertisement>,
+    /// How long an unreachable node keeps its VIPs before they fail over: 1 to 30 seconds, or 0.55 seconds if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::failover_timeout")]
+    pub failover_timeout_seconds: Option<u32>,
+}
+
+impl VipNetwork {
+    /// What the nodes have found, as the controller last recorded it.
+    pub fn detected(&self) -> Option<&DetectedLink> {
+        self.status.as_ref()?.detected.as_ref()
+    }
+
+    /// The specification with the detected values in place of those that it leaves out.
+    pub fn completed(&self) -> VipNetworkSpec {
+        self.spec.completed(self.detected())
+    }
 }
 
 impl VipNetworkSpec {
@@ -105,6 +157,17 @@ impl VipNetworkSpec {
     pub fn interface_on(&self, node: &str) -> &str {
         let own = self.node_interfaces.iter().find(|own| own.node_name == node);
         own.map_or(&self.interface, |own| &own.interface)
+    }
+
+    /// The silence that costs a node none of its VIPs in this network; zero if only the usual timeouts apply.
+    pub fn failover_timeout(&self) -> Duration {
+        Duration::from_secs(self.failover_timeout_seconds.unwrap_or(0).into())
+    }
+
+    /// The router to which a node sends the replies of its VIPs.
+    pub fn gateway_on(&self, node: &str) -> &str {
+        let own = self.bgp.iter().flat_map(|bgp| &bgp.node_gateways).find(|own| own.node_name == node);
+        own.map_or(&self.gateway_ip, |own| &own.gateway_ip)
     }
 }
 
@@ -141,4 +204,45 @@ pub struct VipNetworkStatus {
     /// One message for each entry of `sourceCIDRs` that was ignored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// What the nodes have found, if the specification leaves out `interface`, `networkCIDR` or `gatewayIP`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detected: Option<DetectedLink>,
+    /// Addresses of the pool that are being checked before Services get them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<PoolProbe>,
+    /// Which Service has or last had each address: first those in use, then the freed ones, the most recent first. Unset
+    /// without a pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allocations: Option<Vec<Allocation>>,
+}
+
+/// An address that a Service has, or gets back when it is created again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Allocation {
+    /// The address.
+    pub address: String,
+    /// The Service, as `NAMESPACE/NAME`.
+    pub service: String,
+    /// When the Service was deleted or gave the address up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::time")]
+    pub freed_at: Option<Time>,
+}
+
+/// A request to one node to check whether other devices use some addresses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PoolProbe {
+    /// The Node that sends the probes.
+    #[schemars(schema_with = "schema::name")]
+    pub node_name: String,
+    /// The addresses, up to 256.
+    #[schemars(length(max = 256), inner(length(max = 45)))]
+    pub addresses: Vec<String>,
+}
+
+impl PoolProbe {
+    /// How many addresses one request can list.
+    pub const MAX_ADDRESSES: usize = 256;
 }

@@ -119,7 +119,7 @@ fn a_config_needs_no_field() {
 
 #[test]
 fn a_network_needs_only_a_pool_unless_it_uses_bgp() {
-    let definition = litek8s_crds::v1::VipNetwork::crd();
+    let definition = VipNetwork::crd();
     assert_eq!(schema(&definition)["properties"]["spec"]["required"], Value::Null);
     for (spec, text) in [
         (json!({"pool": ["192.168.1.50-192.168.1.59"], "sourceCIDRs": ["0.0.0.0/0"]}), ""),
@@ -262,7 +262,7 @@ fn every_field_says_what_it_is() {
 
 #[test]
 fn only_a_gateway_with_clients_can_be_a_default_route() {
-    let said = |object: &Value| verdict(&litek8s_crds::extended::VipGateway::crd(), object, None);
+    let said = |object: &Value| verdict(&VipGateway::crd(), object, None);
     let default = set(&gateway(), "/spec/destinationCIDR", "0.0.0.0/0".into());
     assert!(said(&default).contains("cannot be a default route"));
     let clients =

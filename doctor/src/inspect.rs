@@ -19,7 +19,6 @@ mod paths;
 mod policy;
 mod public_ports;
 mod quotation;
-mod released;
 pub mod request;
 mod snapshot;
 mod tree;
@@ -45,9 +44,7 @@ pub use node_state::{NodeHealth, NodeState, NodeStates, out_of_service_fix, stan
 pub use path_kinds::{DirectPath, direct_paths};
 pub use policy::{ExplainPolicy, explain_policy};
 pub use public_ports::{PublicPorts, is_public};
-#[doc(hidden)]
 pub use quotation::Quotation;
-pub use released::{diagnose_mesh, diagnose_vips};
 use snapshot::vips::VipSnapshot;
 pub use snapshot::{Access, Listed, Scope, Snapshot, Update};
 pub use wrap::print_wrapped;

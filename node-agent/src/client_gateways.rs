@@ -8,7 +8,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::{Client, Selector};
-use litek8s_crds::v1::{GatewayOnNode, VipGateway, VipGatewaySpec};
+use litek8s_crds::{GatewayOnNode, VipGateway, VipGatewaySpec};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;

@@ -9,7 +9,6 @@
 mod builder;
 mod component;
 mod options;
-mod released;
 mod run;
 
 mod dns;
@@ -48,8 +47,6 @@ pub use litek8s_proxy::ProxyOptions;
 pub use litek8s_tunnel as tunnel;
 pub use options::{ComponentOptions, DiffOptions, HostOptions, Options};
 pub use pods::{PLUGIN, plugin};
-#[doc(hidden)]
-pub use released::{run, run_with, run_with_pods, run_with_readiness};
 pub use renaming::kept_name;
 pub use run::cleanup;
 pub use vip::{diff, diff_as};

@@ -14,8 +14,6 @@
 //! With a single container, pods still use our runtime, proxy and policies. All Services share one published port,
 //! because an engine cannot publish further ports of a running container.
 
-pub mod internal;
-
 mod layout;
 mod member;
 mod name;
@@ -40,5 +38,18 @@ mod progress;
 mod run;
 mod up;
 
-pub use options::Options;
-pub use run::run;
+pub use call::CALL_VARIABLE;
+pub use container::ENGINE_HOST;
+pub use layout::{Choice, Home, Layout, MOST_HOMES, MOST_NODES, MOST_SERVERS, Nat, Part};
+pub use list::{Summary, in_containers, table};
+pub use load::{Export, is_image, open_archive};
+pub use member::Member;
+pub use name::ClusterName;
+pub use options::{
+    Between, Cluster, Command, Direction, Naming, Options, PodCommand, PodOptions, Reach, Setup, UpOptions,
+    WIREGUARD,
+};
+pub use progress::Progress;
+pub use relay::{Forwarded, Handover, Published, RELAY_PORT, serve_relay};
+pub use run::{Place, command, place, run};
+pub use runtime::Runtime;

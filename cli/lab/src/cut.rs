@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use anyhow::Result;
-use litek8s_dev::internal::Between;
+use litek8s_dev::Between;
 use litek8s_kernel::Netns;
 
 use crate::router::nft;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use litek8s_dev::internal::Progress;
+use litek8s_dev::Progress;
 use litek8s_kernel::Netns;
 use nix::sys::signal::Signal;
 

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::PostParams;
-use litek8s_dev::internal::ENGINE_HOST;
+use litek8s_dev::ENGINE_HOST;
 
 use crate::state::{Directory, State};
 use crate::{Member, Running, Topology, logs, network, ready, router};

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_dev::internal::Progress;
+use litek8s_dev::Progress;
 
 use crate::state::{Directory, State};
 use crate::up::Wanted;

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::LocalBoxFuture;
 use litek8s_daemon::eprintln;
-use litek8s_dev::internal::{Between, Progress, Reach, Setup, WIREGUARD};
+use litek8s_dev::{Between, Progress, Reach, Setup, WIREGUARD};
 use litek8s_kernel::Netns;
 use nix::sys::signal::Signal;
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! `dev list`: one line for each cluster on this machine. It changes nothing.
 
-use litek8s_dev::internal::Summary;
+use litek8s_dev::Summary;
 
 use crate::state::{Directory, Phase};
 use crate::{ClusterName, ready};

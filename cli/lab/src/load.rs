@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_dev::internal::{Export, Progress, is_image, open_archive};
+use litek8s_dev::{Export, Progress, is_image, open_archive};
 
 use crate::{ClusterName, Runtime, faults};
 

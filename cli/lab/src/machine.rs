@@ -16,7 +16,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use litek8s_daemon::mounts;
-use litek8s_dev::internal::Progress;
+use litek8s_dev::Progress;
 use litek8s_kernel::Netns;
 use nix::mount::{MntFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};

@@ -19,7 +19,7 @@ use kube::{Api, ResourceExt};
 use litek8s_client::transport::http1_client;
 use litek8s_client::{Selector, watcher};
 use litek8s_daemon::eprintln;
-use litek8s_dev::internal::PodOptions;
+use litek8s_dev::PodOptions;
 use litek8s_kernel::Netns;
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -21,7 +21,7 @@ use kube::runtime::watcher::Event;
 use litek8s_client::transport::http1_client;
 use litek8s_client::{Selector, watcher};
 use litek8s_crds::{Port, PortProtocol};
-use litek8s_dev::internal::{Published, RELAY_PORT, serve_relay};
+use litek8s_dev::{Published, RELAY_PORT, serve_relay};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::LocalBoxFuture;
 use litek8s_daemon::{print, println};
-use litek8s_dev::internal::{self as dev, Command, Place, PodCommand, Progress};
+use litek8s_dev::{self as dev, Command, Place, PodCommand, Progress};
 use tokio_util::sync::CancellationToken;
 
 use crate::machine::Machine;
@@ -21,11 +21,7 @@ use crate::{
 /// With a single clear line when there is no such engine, the kernel lacks a feature, or a step failed.
 pub fn run(options: Options, stop: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
     Box::pin(async move {
-        if is_for_container(&options)? {
-            litek8s_dev::run(options, stop).await
-        } else {
-            obey(options, stop).await
-        }
+        if is_for_container(&options)? { dev::run(options, stop).await } else { obey(options, stop).await }
     })
 }
 

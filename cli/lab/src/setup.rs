@@ -4,7 +4,7 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use anyhow::Result;
-use litek8s_dev::internal::Setup;
+use litek8s_dev::Setup;
 use litek8s_install::{NEW_NODE_FLAGS, NEW_SERVER_FLAGS};
 
 use crate::{Layout, Member, Runtime};

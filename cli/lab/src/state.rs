@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use litek8s_dev::internal::{Naming, Reach, Setup};
+use litek8s_dev::{Naming, Reach, Setup};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 

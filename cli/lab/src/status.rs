@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use litek8s_command::output::columns;
-use litek8s_dev::internal::{Forwarded, Published};
+use litek8s_dev::{Forwarded, Published};
 use litek8s_kernel::Links;
 use serde::Serialize;
 

@@ -22,7 +22,7 @@ mod ways;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use litek8s_dev::internal::{MOST_SERVERS, Naming, Setup};
+use litek8s_dev::{MOST_SERVERS, Naming, Setup};
 
 use crate::{Cable, ClusterName, Home, Layout, Member, Nat, Role, Segment};
 
@@ -453,7 +453,7 @@ fn interface(device: &'static str, address: Ipv4Addr, prefix: u8) -> Interface {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use litek8s_dev::internal::{MOST_HOMES, MOST_NODES};
+    use litek8s_dev::{MOST_HOMES, MOST_NODES};
 
     fn topology(nodes: u8) -> Topology {
         of(Layout { servers: MOST_SERVERS, witness: true, ..Layout::lan(nodes) })

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use litek8s_dev::internal::{Progress, Reach};
+use litek8s_dev::{Progress, Reach};
 use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use litek8s_daemon::{eprintln, println};
-use litek8s_dev::internal::{Choice, Handover, Progress, UpOptions};
+use litek8s_dev::{Choice, Handover, Progress, UpOptions};
 use tokio_util::sync::CancellationToken;
 
 use crate::state::{Directory, Phase, State};

@@ -10,13 +10,12 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::serde::de::DeserializeOwned;
 use kube::api::ListParams;
 use kube::{Api, Client, Resource};
-use litek8s_crds::{ObservedNetwork, VipAddress};
+use litek8s_crds::{VipAddress, VipNetwork};
 
 /// A pool may span addresses that are never given out. The device goes on reaching these without the tunnel: routers,
 /// nodes, and `others`.
 pub(crate) async fn networks(client: &Client, others: Vec<IpAddr>) -> anyhow::Result<Vec<IpNet>> {
-    let networks =
-        Vec::from_iter(list::<ObservedNetwork>(client).await?.iter().map(ObservedNetwork::completed));
+    let networks = Vec::from_iter(list::<VipNetwork>(client).await?.iter().map(VipNetwork::completed));
     if networks.is_empty() {
         return Ok(Vec::new());
     }

@@ -8,8 +8,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use kube::ResourceExt;
 use litek8s_client::Selector;
 use litek8s_crds::node_claims::{ANNOTATION_GATEWAY_ADDRESSES, unconfirmed};
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{VipRoute, names};
+use litek8s_crds::{VipGateway, VipRoute, names};
 use litek8s_liveness::AgentReport;
 
 use super::inputs::{GatewayReports, NodeAddress, Objects};

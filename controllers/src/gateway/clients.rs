@@ -1,6 +1,6 @@
 //! What holds for the clients of a gateway, from the agents' reports. Pure.
 
-use litek8s_crds::v1::{ClientsOnNode, GatewayOnNode};
+use litek8s_crds::{ClientsOnNode, GatewayOnNode};
 
 use super::inputs::{Gateway, Inputs};
 use crate::runtime::{Verdict, few};

@@ -7,8 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use litek8s_crds::node_claims::ANNOTATION_GATEWAY_ADDRESSES;
-use litek8s_crds::v1::GatewayOnNode;
-use litek8s_crds::{VipRoute, VipRoutePod, VipRouteSpec, names};
+use litek8s_crds::{GatewayOnNode, VipRoute, VipRoutePod, VipRouteSpec, names};
 
 use super::decision::{Action, Decision, GatewayReport};
 use super::inputs::{Agent, Gateway, Inputs, Pod};
@@ -176,7 +175,7 @@ struct Pods<'a> {
 /// used only while there is no better one.
 fn leading<'a>(gateway: &Gateway, terms: &Terms, inputs: &'a Inputs) -> Pods<'a> {
     let destination = terms.destination.to_string();
-    let applies = |state: &GatewayOnNode| state.route.applied.as_ref() == Some(&destination);
+    let applies = |state: &GatewayOnNode| state.applied.as_ref() == Some(&destination);
     let is_applied = inputs.agents.iter().filter_map(|agent| agent.gateways.get(&gateway.name)).any(applies);
     // A node on the destination's LAN needs no gateway itself, but its pods serve the nodes that do.
     let serves = |agent: &&Agent| {
@@ -273,7 +272,7 @@ fn report(
     pods: &Pods<'_>,
 ) -> GatewayReport {
     let states =
-        || inputs.agents.iter().filter_map(|agent| Some((agent, &agent.gateways.get(&gateway.name)?.route)));
+        || inputs.agents.iter().filter_map(|agent| Some((agent, agent.gateways.get(&gateway.name)?)));
     let applied = states().filter(|(_, state)| state.applied.is_some()).count();
     let is_on_lan = |agent: &Agent| {
         applied > 0 && agent.gateways.get(&gateway.name).is_some_and(|state| state.on_lan.is_some())

@@ -10,21 +10,21 @@ use crate::vip::Note;
 
 /// A decision. Its `Display` output is meant for people.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Decision {
+pub(crate) struct Decision {
     /// The actions, in order: new VipRoutes are created before old ones are deleted.
-    pub actions: Vec<Action>,
+    pub(crate) actions: Vec<Action>,
     /// Events.
-    pub notes: Vec<Note>,
+    pub(crate) notes: Vec<Note>,
     /// The new status of each VipGateway.
-    pub reports: Vec<GatewayReport>,
+    pub(crate) reports: Vec<GatewayReport>,
     /// The reasons of `Ready` and `Degraded` that were reported, by UID of the VipGateway (for `Degraded`, with a
     /// suffix).
-    pub said: BTreeMap<String, String>,
+    pub(crate) said: BTreeMap<String, String>,
 }
 
 /// A change of a VipRoute.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Create a VipRoute.
     Create(Box<VipRoute>),
     /// Delete the VipRoute with this UID, but not a newer one of the same name.
@@ -40,21 +40,21 @@ pub enum Action {
 
 /// The new status of a VipGateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GatewayReport {
+pub(crate) struct GatewayReport {
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// The `metadata.generation` that the decision is based on.
-    pub generation: i64,
+    pub(crate) generation: i64,
     /// `Accepted`: False when no node can apply it.
-    pub accepted: Verdict,
+    pub(crate) accepted: Verdict,
     /// `Ready`: accepted, and at least one pod carries its traffic.
-    pub ready: Verdict,
+    pub(crate) ready: Verdict,
     /// `Degraded`: some node refuses the gateway, or the rule of another gateway catches its packets.
-    pub degraded: Verdict,
+    pub(crate) degraded: Verdict,
     /// How many pods carry its traffic.
-    pub pods: i64,
+    pub(crate) pods: i64,
     /// How many agents apply it, and how many agents there are.
-    pub nodes: (usize, usize),
+    pub(crate) nodes: (usize, usize),
 }
 
 impl fmt::Display for Action {

@@ -10,8 +10,7 @@ use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{VipRoute, names};
+use litek8s_crds::{VipGateway, VipRoute, names};
 use serde_json::json;
 
 use super::decision::{Action, Decision};

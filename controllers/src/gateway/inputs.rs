@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use kube::ResourceExt;
-use litek8s_crds::v1::{GatewayOnNode, VipGateway, VipGatewaySpec};
-use litek8s_crds::{VipRoute, VipRouteSpec, names};
+use litek8s_crds::{GatewayOnNode, VipGateway, VipGatewaySpec, VipRoute, VipRouteSpec, names};
 
 use super::failover::Failover;
 use crate::cidr;
@@ -88,15 +87,15 @@ pub(super) struct Pod {
 
 /// A VipRoute.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RouteFact {
+pub(crate) struct RouteFact {
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// Its UID.
-    pub uid: String,
+    pub(crate) uid: String,
     /// Whether it belongs to this controller.
-    pub managed: bool,
+    pub(crate) managed: bool,
     /// Its specification.
-    pub spec: VipRouteSpec,
+    pub(crate) spec: VipRouteSpec,
 }
 
 /// The agent of a node.

@@ -65,12 +65,8 @@ pub(crate) fn network(name: &str, cidr: &str, age: i64) -> Network {
             gateway_ip: gateway,
             network_cidr: cidr.into(),
             source_cidrs: vec![if cidr.contains("::") { "::/0" } else { "0.0.0.0/0" }.into()],
-            pool: Vec::new(),
-            node_selector: None,
-            namespace_selector: None,
-            node_interfaces: Vec::new(),
-        }
-        .into(),
+            ..VipNetworkSpec::default()
+        },
         detection: Default::default(),
         membership: Default::default(),
         allocations: Some(Vec::new()),

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use litek8s_crds::attachment::{self, AttachmentReports};
-use litek8s_crds::v1::GatewayOnNode;
-use litek8s_crds::{BgpSession, Finding, Takeovers, names};
+use litek8s_crds::{BgpSession, Finding, GatewayOnNode, Takeovers, names};
 use litek8s_protocol::failover;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

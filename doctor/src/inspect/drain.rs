@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use litek8s_command::output::printable;
-use litek8s_controllers::internal::{Inputs, choice_of_node, decide_vips};
-use litek8s_controllers::vip::Memory;
+use litek8s_controllers::vip::{self, Inputs, Memory, choice_of_node};
 use litek8s_crds::VipService;
 use serde::Serialize;
 
@@ -31,8 +30,8 @@ pub(super) fn drain(inputs: &Inputs, node: &str) -> Option<Moves> {
     let mut drained = inputs.clone();
     let found = drained.nodes.iter_mut().find(|found| found.name == node)?;
     found.ineligible.get_or_insert_with(|| "is drained".to_owned());
-    let after = decide_vips(&drained, &Memory::default()).decision;
-    let before = decide_vips(inputs, &Memory::recall(inputs)).decision;
+    let after = vip::decide(&drained, &Memory::default()).decision;
+    let before = vip::decide(inputs, &Memory::recall(inputs)).decision;
     // A shared address names only one of its Services.
     let shares = |service: &VipService, text: &str| {
         let mut own = before.services.iter().filter(|one| one.key == *service).flat_map(|one| &one.addresses);
@@ -87,119 +86,75 @@ impl fmt::Display for Moves {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use jiff::Timestamp;
-    use litek8s_controllers::vip::{
-        AddressFact, ConfigFact, EndpointFact, Facts, NetworkFact, NodeFact, ServiceFact, Terminating,
-    };
-    use litek8s_crds::VipAddressSpec;
-    use serde_json::{from_value, json};
+    use litek8s_controllers::vip::Objects;
+    use litek8s_crds::{VipAddress, names};
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    fn key(name: &str) -> VipService {
-        VipService { namespace: "default".into(), name: name.into() }
+    fn read<K: DeserializeOwned>(object: Value) -> Arc<K> {
+        serde_json::from_value(object).unwrap()
     }
 
-    /// A Service with one ready endpoint on each of the nodes.
-    fn service(name: &str, ips: &[&str], nodes: &[&str]) -> ServiceFact {
-        let endpoint = |(number, node): (u8, &&str)| EndpointFact {
-            address: [10, 42, 1, number].into(),
-            uid: None,
-            pod: None,
-            node: Some((*node).to_owned()),
-            ready: true,
-            serving: true,
-            terminating: false,
-        };
-        ServiceFact {
-            key: key(name),
-            uid: format!("uid-{name}"),
-            created: Timestamp::UNIX_EPOCH,
-            requested: ips.iter().map(|ip| (*ip).to_owned()).collect(),
-            lacking: Vec::new(),
-            unnamed: None,
-            families: Vec::new(),
-            egress: false,
-            guarded: false,
-            terminating: Terminating::Keep,
-            endpoints: (1_u8..).zip(nodes).map(endpoint).collect(),
-        }
+    /// Adds a Service with one ready endpoint on each of the nodes.
+    fn add_service(objects: &mut Objects, name: &str, ips: &[&str], nodes: &[&str]) {
+        objects.services.push(read(json!({
+            "metadata": {"namespace": "default", "name": name, "uid": format!("uid-{name}"),
+                "labels": {names::LABEL_INGRESS: names::ENABLED}},
+            "spec": {"clusterIP": "10.43.0.9", "externalIPs": ips, "ports": [{"port": 80}]},
+        })));
+        let endpoint = |(number, node)| json!({"addresses": [format!("10.42.1.{number}")], "nodeName": node});
+        objects.slices.push(read(json!({
+            "metadata": {"namespace": "default", "name": name, "labels": {"kubernetes.io/service-name": name}},
+            "addressType": "IPv4", "endpoints": Vec::from_iter((1..).zip(nodes).map(endpoint)),
+        })));
     }
 
-    fn address(service: &str, index: u32, slot: u32, ip: &str, node: &str) -> AddressFact {
-        AddressFact {
-            namespace: "default".into(),
-            name: format!("{service}-{index}"),
-            uid: format!("uid-{service}-{index}"),
-            deleting: false,
-            finalizers: Vec::new(),
-            released: false,
-            managed: true,
-            spec: VipAddressSpec {
-                service: key(service),
-                index,
-                network: "public".into(),
-                node: node.into(),
-                interface: "eth1".into(),
-                virtual_cidr: format!("{ip}/24"),
-                gateway_ip: "203.0.113.1".into(),
-                source_cidrs: vec!["0.0.0.0/0".into()],
-                firewall_mark: slot,
-                route_table: 20_000 + slot,
-                routing_priority: 20_000 + slot,
-                egress_enabled: false,
-            },
-            endpoints: Vec::new(),
-            ready: true,
-            conflict: None,
-            refused: None,
-            wanted: None,
-            owners: [format!("uid-{service}"), "uid-public".to_owned()].into(),
-        }
+    fn address(service: &str, index: u32, slot: u32, ip: &str, node: &str) -> Arc<VipAddress> {
+        let owner = |kind, name| json!({"apiVersion": "v1", "kind": kind, "name": name, "uid": format!("uid-{name}")});
+        read(json!({
+            "metadata": {"namespace": "default", "name": format!("{service}-{index}"),
+                "uid": format!("uid-{service}-{index}"), "labels": {names::LABEL_MANAGED_BY: "netwrangler"},
+                "ownerReferences": [owner("Service", service), owner("VipNetwork", "public")]},
+            "spec": {"service": {"namespace": "default", "name": service}, "index": index, "network": "public",
+                "node": node, "interface": "eth1", "virtualCIDR": format!("{ip}/24"), "gatewayIP": "203.0.113.1",
+                "sourceCIDRs": ["0.0.0.0/0"], "firewallMark": slot, "routeTable": 20_000 + slot,
+                "routingPriority": 20_000 + slot},
+            "status": {"conditions": [{"type": "Ready", "status": "True", "reason": "Ready", "message": "",
+                "lastTransitionTime": "1970-01-01T00:00:00Z"}]},
+        }))
     }
 
-    fn facts() -> Facts {
+    fn inputs() -> Inputs {
         let config = json!({"firewallMark": 1, "firewallMarkMask": 0x7f, "routeTable": 20_001,
             "routingPriority": 20_001, "maxAddressCount": 127, "clusterCIDRs": ["10.42.0.0/16"]});
         let network = json!({"interface": "eth1", "gatewayIP": "203.0.113.1", "networkCIDR": "203.0.113.0/24",
             "sourceCIDRs": ["0.0.0.0/0"]});
-        Facts {
-            now: Timestamp::from_second(1_000).unwrap(),
-            manager: "netwrangler".into(),
-            config: Some(ConfigFact {
-                uid: "uid-config".into(),
-                generation: 1,
-                spec: from_value(config).unwrap(),
-                status: Default::default(),
-            }),
-            networks: vec![NetworkFact {
-                name: "public".into(),
-                uid: "uid-public".into(),
-                created: Timestamp::UNIX_EPOCH,
-                generation: 1,
-                spec: from_value(network).unwrap(),
-            }],
-            gateway_tables: Default::default(),
-            namespaces: Default::default(),
-            nodes: ["a", "b", "c"].map(|name| NodeFact { name: name.into(), ..NodeFact::default() }).into(),
-            services: vec![
-                service("web", &["203.0.113.10", "203.0.113.11"], &["a", "b"]),
-                service("lone", &["203.0.113.20"], &["a"]),
-            ],
-            guards: Vec::new(),
-            pods: Some(Default::default()),
-            addresses: vec![
-                address("web", 1, 1, "203.0.113.10", "a"),
-                address("web", 2, 2, "203.0.113.11", "b"),
-                address("lone", 1, 2, "203.0.113.20", "a"),
-            ],
-            silence: None,
-        }
+        let mut objects = Objects::default();
+        objects
+            .configs
+            .push(read(json!({"metadata": {"name": "default", "uid": "uid-config"}, "spec": config})));
+        objects
+            .networks
+            .push(read(json!({"metadata": {"name": "public", "uid": "uid-public"}, "spec": network})));
+        objects.nodes.extend(["a", "b", "c"].map(|name| read(json!({"metadata": {"name": name}}))));
+        add_service(&mut objects, "web", &["203.0.113.10", "203.0.113.11"], &["a", "b"]);
+        add_service(&mut objects, "lone", &["203.0.113.20"], &["a"]);
+        objects.addresses.extend([
+            address("web", 1, 1, "203.0.113.10", "a"),
+            address("web", 2, 2, "203.0.113.11", "b"),
+            address("lone", 1, 2, "203.0.113.20", "a"),
+        ]);
+        Inputs::read(&objects, "netwrangler", Timestamp::from_second(1_000).unwrap())
     }
 
     #[test]
     fn every_vip_of_the_node_is_told_with_where_it_would_go() {
-        let inputs = Inputs::from(facts());
+        let inputs = inputs();
         let moves = drain(&inputs, "a").unwrap();
         let told: Vec<_> =
             moves.moves.iter().map(|step| (step.address.as_str(), step.to.as_deref())).collect();

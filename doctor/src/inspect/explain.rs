@@ -10,9 +10,8 @@ use std::net::IpAddr;
 use anyhow::{Context, bail};
 use kube::ResourceExt;
 use litek8s_command::output::printable;
-use litek8s_controllers::internal::Plan;
-use litek8s_controllers::vip::AddressReport;
-use litek8s_crds::{VipPlacement, VipService};
+use litek8s_controllers::vip::{AddressReport, Plan};
+use litek8s_crds::{VipAddress, VipService};
 use serde::Serialize;
 
 use super::network::{Item, Session, api_vips, entry_nodes, sessions};
@@ -183,7 +182,7 @@ fn address(
     }
 }
 
-fn advertisements(snapshot: &VipSnapshot, sessions: &[Session], address: &VipPlacement) -> Vec<String> {
+fn advertisements(snapshot: &VipSnapshot, sessions: &[Session], address: &VipAddress) -> Vec<String> {
     let network = snapshot.cluster.networks.named("", &address.spec.network);
     let Some(bgp) = network.and_then(|network| network.spec.bgp.as_ref()) else { return Vec::new() };
     let (nodes, is_ipv6) = (entry_nodes(address, network), address.spec.virtual_cidr.contains(':'));

@@ -100,7 +100,7 @@ mod tests {
         let nodes: Vec<Arc<Node>> = serde_json::from_value(nodes).unwrap();
         let mut found = mesh_links(&nodes, &NodeStates::without_leases(&nodes));
         assert!(found.len() <= 1, "{found:?}");
-        let counted = crate::inspect::diagnose_mesh(&nodes);
+        let counted = crate::inspect::MeshDiagnosis::of(&nodes, &NodeStates::without_leases(&nodes));
         let drawn = [Some(State::Relayed), Some(State::Broken), None]
             .map(|state| usize::from(found.first().map(|link| link.state) == state));
         assert_eq!([counted.relayed, counted.broken, counted.direct], drawn, "doctor agrees");

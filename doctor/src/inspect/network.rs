@@ -10,8 +10,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_command::output::printable;
-use litek8s_crds::v1::{VipGateway, VipNetwork, VipNetworkSpec};
-use litek8s_crds::{MeshPeer, VipPlacement, client_address};
+use litek8s_crds::{MeshPeer, VipAddress, VipGateway, VipNetwork, VipNetworkSpec, client_address};
 use serde::Serialize;
 
 use super::doctor::{Reported, VipDiagnosis};
@@ -141,16 +140,16 @@ pub(crate) fn api_vips(snapshot: &Snapshot) -> Vec<Item> {
 
 fn vip_network(snapshot: &Snapshot, network: &VipNetwork, found: &[Finding]) -> Item {
     let (name, spec) = (network.name_any(), &network.spec);
-    let mut parts =
-        vec![match snapshot.observed_networks.named("", &name).filter(|_| spec.needs_detection()) {
-            Some(observed) => detected_link(&observed.completed()),
-            None => format!("{} on {}", spec.network_cidr, spec.interface),
-        }];
+    let mut parts = vec![if spec.needs_detection() {
+        detected_link(&network.completed())
+    } else {
+        format!("{} on {}", spec.network_cidr, spec.interface)
+    }];
     parts.extend(spec.bgp.as_ref().map(|_| "by BGP".to_owned()));
     parts.extend(
         network.status.as_ref().and_then(|status| status.free_addresses).map(|free| format!("{free} free")),
     );
-    let vip = |address: &VipPlacement| {
+    let vip = |address: &VipAddress| {
         let services = users(address);
         let verb = if services.len() > 1 { "shared by" } else { "of" };
         let status = format!(

@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kube::ResourceExt;
-use litek8s_controllers::internal::declared_timeouts;
+use litek8s_controllers::declared_timeouts;
 use litek8s_crds::names;
 use litek8s_liveness::snapshot::{self, Agent, Silence};
 use litek8s_protocol::failover;

@@ -13,8 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 use litek8s_crds::policy::{Port, Protocol};
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{NatClass, VipPlacement, names};
+use litek8s_crds::{NatClass, VipAddress, VipGateway, names};
 
 /// `namespace/name`
 pub fn key<K: ResourceExt>(object: &K) -> String {
@@ -28,17 +27,17 @@ pub fn title<K: Resource<DynamicType = ()>>(object: &K) -> String {
 }
 
 /// A VipAddress as findings name it, with its node.
-pub fn placed_title(address: &VipPlacement) -> String {
+pub fn placed_title(address: &VipAddress) -> String {
     format!("{} on {}", title(address), address.spec.node)
 }
 
 /// The IP address of a VipAddress.
-pub fn vip_of(address: &VipPlacement) -> Option<IpAddr> {
+pub fn vip_of(address: &VipAddress) -> Option<IpAddr> {
     address.spec.virtual_cidr.parse::<IpNet>().ok().map(|network| network.addr())
 }
 
 /// The Services that use a VIP, each as `namespace/name`.
-pub fn users(address: &VipPlacement) -> Vec<String> {
+pub fn users(address: &VipAddress) -> Vec<String> {
     address.services().iter().map(|service| format!("{}/{}", service.namespace, service.name)).collect()
 }
 

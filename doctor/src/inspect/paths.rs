@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_controllers::internal::mesh_facts;
-use litek8s_controllers::mesh::NodeFact;
+use litek8s_controllers::mesh::{self, NodeFact};
 use litek8s_crds::{NatClass, PathReport, PathState, Route, names};
 
 use super::node_state::{NodeState, NodeStates};
@@ -119,7 +118,7 @@ impl<'a> Mesh<'a> {
                 Member { node, paths: PathReport::of(node), state: states.of(&fact.name), fact },
             ))
         };
-        Self(mesh_facts(nodes).into_iter().filter_map(member).collect())
+        Self(mesh::facts(nodes).into_iter().filter_map(member).collect())
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = &Member<'a>> {

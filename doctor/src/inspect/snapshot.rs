@@ -26,8 +26,7 @@ use litek8s_client::{Object, Selector};
 use litek8s_crds::backup::BackupConfig;
 use litek8s_crds::notification::Notification;
 use litek8s_crds::policy::{ClusterNetworkPolicy, NetworkPolicyStatus};
-use litek8s_crds::v1::{VipGateway, VipNetwork};
-use litek8s_crds::{BgpPeer, MeshPeer, ObservedNetwork, VipConfig, VipGuard, VipPlacement, names};
+use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, names};
 
 use super::doctor::MeshDiagnosis;
 use super::members::{ApiVip, Members};
@@ -106,9 +105,8 @@ snapshot! {
         slices: EndpointSlice,
         configs: VipConfig,
         networks: VipNetwork,
-        observed_networks: ObservedNetwork,
         gateways: VipGateway,
-        addresses: VipPlacement,
+        addresses: VipAddress,
         guards: VipGuard,
         bgp_peers: BgpPeer,
         mesh_peers: MeshPeer,

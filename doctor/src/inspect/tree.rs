@@ -9,7 +9,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::Object;
 use litek8s_command::output::printable;
-use litek8s_controllers::internal::few;
+use litek8s_controllers::few;
 use litek8s_crds::NatClass;
 use serde::Serialize;
 

@@ -12,9 +12,8 @@ use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_client::Change;
-use litek8s_crds::VipPlacement;
 use litek8s_crds::source_ranges::{ANNOTATION_CLUSTER_IP_SOURCES, cluster_ip_sources};
-use litek8s_crds::v1::VipGateway;
+use litek8s_crds::{VipAddress, VipGateway};
 use litek8s_protocol::reachability::Reachability;
 
 use crate::compile::{NodeFacts, api_service, compile, needs_tunnel};
@@ -36,7 +35,7 @@ pub(crate) enum Event {
     Nodes(Change<Node>),
     /// Only those of this node.
     Pods(Change<Pod>),
-    VipAddresses(Change<VipPlacement>),
+    VipAddresses(Change<VipAddress>),
     VipGateways(Change<VipGateway>),
     /// A server has had its time to list these two kinds, which a cluster need not have.
     VipsTimeout,

@@ -103,7 +103,7 @@ pub(crate) fn vip_address(
     name: &str,
     vip: &str,
     holds: &str,
-) -> Arc<litek8s_crds::VipPlacement> {
+) -> Arc<litek8s_crds::VipAddress> {
     let spec = json!({"service": {"namespace": namespace, "name": name}, "index": 1, "network": "lan", "node": "there",
         "interface": "eth0", "virtualCIDR": format!("{vip}/24"), "gatewayIP": "203.0.113.254", "firewallMark": 1,
         "routeTable": 1, "routingPriority": 1});

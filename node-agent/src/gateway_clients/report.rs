@@ -1,6 +1,6 @@
 //! What the node tells the controller about each gateway: what is in force, and what is not. Pure.
 
-use litek8s_crds::v1::{ClientsOnNode, GatewayOnNode};
+use litek8s_crds::{ClientsOnNode, GatewayOnNode};
 
 use super::plan::{Exit, Failures, Placed, Plan, contains};
 use crate::client_gateways::Reports;
@@ -21,12 +21,11 @@ fn report(plan: &Plan<'_>, placed: &Placed<'_>, failures: &Failures) -> GatewayO
     clients.bypass = failures.ruleset.clone().or_else(|| bypass(plan, placed, &pods));
     clients.impaired = failures.other.clone().or_else(|| impairment(plan, placed));
 
-    let mut report = GatewayOnNode::default();
-    report.clients = Some(clients);
-    report.route.refused = gateway.refused.clone().or_else(|| failures.ruleset.clone());
-    report.route.applied = report.route.refused.is_none().then(|| gateway.destination.to_string());
+    let mut report = GatewayOnNode { clients: Some(clients), ..GatewayOnNode::default() };
+    report.refused = gateway.refused.clone().or_else(|| failures.ruleset.clone());
+    report.applied = report.refused.is_none().then(|| gateway.destination.to_string());
     if let Exit::Closed(Some(why)) = &placed.exit {
-        report.route.unusable.push(why.clone());
+        report.unusable.push(why.clone());
     }
     report
 }

@@ -5,8 +5,7 @@
 //! derive that number from the VipAddress, so that those which advertise a VIP together are equal.
 
 use litek8s_bgp::{Attributes, Community};
-use litek8s_crds::VipPlacement;
-use litek8s_crds::v1::BgpAdvertisement;
+use litek8s_crds::{BgpAdvertisement, VipAddress};
 use serde::{Deserialize, Serialize};
 
 /// How this node advertises one VIP while it holds it.
@@ -22,7 +21,7 @@ pub(crate) struct Advertisement {
 
 impl Advertisement {
     /// `rank` is this node's place among the successors, or 0 for the VIP's own node.
-    pub(crate) fn new(placement: &VipPlacement, settings: &BgpAdvertisement, rank: usize) -> Self {
+    pub(crate) fn new(placement: &VipAddress, settings: &BgpAdvertisement, rank: usize) -> Self {
         let is_anycast = settings.is_anycast(placement.spec.egress_enabled);
         // Each of these steps takes a second at least, so the next VipAddress is not behind them.
         let takeovers = if is_anycast { 0 } else { u32::try_from(rank).unwrap_or_default() };

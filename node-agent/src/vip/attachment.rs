@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use litek8s_crds::Finding;
 use litek8s_crds::attachment::{Addressing, AttachmentReport, RouterState};
-use litek8s_crds::v1::VipNetworkSpec;
+use litek8s_crds::{Finding, VipNetworkSpec};
 use litek8s_plan::{IPVS_INTERFACE, Interface};
 
 use super::fitness::finding;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use litek8s_crds::v1::VipNetworkSpec;
-use litek8s_crds::{VipAddress, VipPlacement};
+use litek8s_crds::{VipAddress, VipNetworkSpec};
 use litek8s_plan::Vip;
 use serde::{Deserialize, Serialize};
 
@@ -74,15 +73,15 @@ impl Candidate {
 /// The VipAddresses of all nodes, by `namespace/name`. The objects are those of the client's cache.
 #[derive(Debug, Default)]
 pub(crate) struct Placements {
-    live: BTreeMap<String, Arc<VipPlacement>>,
+    live: BTreeMap<String, Arc<VipAddress>>,
     /// Being deleted. Their nodes may still serve them.
-    withdrawn: BTreeMap<String, Arc<VipPlacement>>,
+    withdrawn: BTreeMap<String, Arc<VipAddress>>,
 }
 
 impl Placements {
     /// Applies a change, and returns whether it concerns `node` as a successor.
-    pub(crate) fn apply(&mut self, change: Change<Arc<VipPlacement>>, node: &str) -> bool {
-        let is_live = |placement: &Arc<VipPlacement>| !placement.is_withdrawn();
+    pub(crate) fn apply(&mut self, change: Change<Arc<VipAddress>>, node: &str) -> bool {
+        let is_live = |placement: &Arc<VipAddress>| !placement.is_withdrawn();
         let (before, after) = match change {
             Change::Reset(all) => {
                 (self.live, self.withdrawn) =
@@ -104,7 +103,7 @@ impl Placements {
         };
         let [before, after] = [&before, &after].map(|placement| {
             let one = placement.as_ref().filter(|one| rank(one, node).is_some())?;
-            Some((&one.metadata.uid, &one.metadata.annotations, &one.successors))
+            Some((&one.metadata.uid, &one.metadata.annotations, one.successors()))
         });
         before != after
     }
@@ -115,18 +114,18 @@ impl Placements {
     }
 
     /// A VipAddress of a VIP, be it a withdrawn one.
-    pub(crate) fn of_vip(&self, vip: IpAddr) -> Option<&Arc<VipPlacement>> {
+    pub(crate) fn of_vip(&self, vip: IpAddr) -> Option<&Arc<VipAddress>> {
         self.all().chain(self.withdrawn.values()).find(|one| vips::address_of(one) == Some(vip))
     }
 
     /// Those that are not withdrawn.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<VipPlacement>> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<VipAddress>> {
         self.live.values()
     }
 
     /// The VipAddresses that name `node` as a successor.
     pub(crate) fn of_successor<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a VipAddress> {
-        self.live.values().filter(move |one| rank(one, node).is_some()).map(|one| &one.address)
+        self.live.values().filter(move |one| rank(one, node).is_some()).map(Arc::as_ref)
     }
 
     /// Whether the candidate's address has a newer VipAddress. A node that advertises it together with others is
@@ -135,7 +134,7 @@ impl Placements {
         self.live.values().any(|one| {
             let is_newer = one.metadata.uid.as_ref() != Some(&candidate.uid);
             one.spec.virtual_cidr.parse().is_ok_and(|cidr: IpNet| cidr.addr() == candidate.vip.address())
-                && if candidate.is_anycast() { !is_newer || !one.successors.is_empty() } else { is_newer }
+                && if candidate.is_anycast() { !is_newer || !one.successors().is_empty() } else { is_newer }
         })
     }
 
@@ -148,10 +147,10 @@ impl Placements {
         is_shared: impl Fn(&str) -> bool,
         networks: &BTreeMap<String, VipNetworkSpec>,
     ) -> Vec<Candidate> {
-        let candidate = |vip: Vip, placement: &VipPlacement, rank: usize| {
+        let candidate = |vip: Vip, placement: &VipAddress, rank: usize| {
             let network = networks.get(&placement.spec.network);
             let bgp = network.and_then(|network| network.bgp.as_ref()).filter(|_| vip.is_routed());
-            let successors = placement.successors.iter().map(|successor| &successor.node);
+            let successors = placement.successors().iter().map(|successor| &successor.node);
             let nodes = std::iter::once(&placement.spec.node).chain(successors);
             let nodes = nodes.map(|name| OtherNode { name: name.clone(), addresses: addresses_of(name) });
             Candidate {
@@ -161,7 +160,7 @@ impl Placements {
                 uid: placement.metadata.uid.clone().unwrap_or_default(),
                 predecessors: nodes.clone().take(rank).collect(),
                 successors: nodes.skip(rank + 1).collect(),
-                is_shared: !placement.successors.is_empty() || is_shared(&placement.spec.network),
+                is_shared: !placement.successors().is_empty() || is_shared(&placement.spec.network),
             }
         };
         let standby = self.live.values().filter_map(|placement| {
@@ -179,6 +178,6 @@ impl Placements {
 }
 
 /// The place of `node` among the successors, from 1.
-fn rank(placement: &VipPlacement, node: &str) -> Option<usize> {
-    placement.successors.iter().position(|successor| successor.node == node).map(|index| index + 1)
+fn rank(placement: &VipAddress, node: &str) -> Option<usize> {
+    placement.successors().iter().position(|successor| successor.node == node).map(|index| index + 1)
 }

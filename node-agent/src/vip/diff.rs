@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector, Source, transport};
 use litek8s_command::output::{Format, printable};
-use litek8s_crds::VipPlacement;
+use litek8s_crds::VipAddress;
 use litek8s_crds::attachment::RouterState;
 use litek8s_kernel::{Kernel, ManagedTable, Netns};
 use litek8s_plan::{Facts, Observed, Plan, Vip};
@@ -227,8 +227,8 @@ async fn read(client: &Client, name: &str, observed: &Observed) -> anyhow::Resul
     }
     let mut index = Index::new(name, &found);
     index.node(Change::Reset(nodes));
-    let placements: Vec<VipPlacement> = all(client).await?;
-    index.address(Change::Reset(placements.iter().map(|one| one.address.clone()).collect()));
+    let placements: Vec<VipAddress> = all(client).await?;
+    index.address(Change::Reset(placements.clone()));
     index.placement(Change::Reset(placements.into_iter().map(Arc::new).collect()));
     index.network(Change::Reset(all(client).await?));
     index.config(Change::Reset(all(client).await?));

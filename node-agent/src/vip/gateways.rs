@@ -6,8 +6,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use kube::ResourceExt;
-use litek8s_crds::v1::{VipGateway, VipGatewaySpec};
-use litek8s_crds::{GatewayOnNode, VipRoute};
+use litek8s_crds::{GatewayOnNode, VipGateway, VipGatewaySpec, VipRoute};
 use litek8s_plan::mesh::DEVICE;
 use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, Observed, Op, Plan, Route, free_mark};
 use litek8s_protocol::reachability::{PeerState, Reachability};
@@ -195,6 +194,7 @@ pub(crate) fn said(
             applied: refused.is_none().then(|| gateway.destination.trunc().to_string()),
             refused,
             unusable: standing.unusable.iter().take(MOST_NAMED).filter_map(|why| reason(why)).collect(),
+            ..GatewayOnNode::default()
         };
         said.insert(&gateway.name, entry);
     }
@@ -203,8 +203,9 @@ pub(crate) fn said(
         said.insert(name, GatewayOnNode { refused, ..GatewayOnNode::default() });
     }
     let mut all = with_clients.clone();
-    for (name, route) in said {
-        all.entry(name.to_owned()).or_default().route = route;
+    for (name, state) in said {
+        let clients = with_clients.get(name).and_then(|report| report.clients.clone());
+        all.insert(name.to_owned(), GatewayOnNode { clients, ..state });
     }
     for gateway in gateways.iter().filter(|gateway| plan.is_on_lan_of(gateway)) {
         all.entry(gateway.name.clone()).or_default().on_lan = Some(gateway.destination.trunc().to_string());

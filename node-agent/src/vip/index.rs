@@ -10,10 +10,9 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::node_claims::{ANNOTATION_GATEWAY_ADDRESSES, unconfirmed};
-use litek8s_crds::v1::{VipGateway, VipNetworkSpec};
 use litek8s_crds::{
-    ExternalPeers, ObservedNetwork, Selector, VipAddress, VipConfig, VipConfigSpec, VipGuard, VipPlacement,
-    VipRoute, names,
+    ExternalPeers, Selector, VipAddress, VipConfig, VipConfigSpec, VipGateway, VipGuard, VipNetwork,
+    VipNetworkSpec, VipRoute, names,
 };
 use litek8s_plan::{Facts, Filters, Gateway, Vip, merged};
 use litek8s_protocol::failover;
@@ -78,7 +77,7 @@ pub(crate) struct Index {
     leaving: BTreeMap<String, VipAddress>,
     placements: Placements,
     /// The VipNetworks, and their specifications as they apply to this node.
-    observed_networks: Option<BTreeMap<String, ObservedNetwork>>,
+    observed_networks: Option<BTreeMap<String, VipNetwork>>,
     networks: Option<BTreeMap<String, VipNetworkSpec>>,
     config: Option<Option<VipConfigSpec>>,
     /// The mark mask and the cluster networks known to an earlier agent; used while there is no VipConfig.
@@ -144,7 +143,7 @@ impl Index {
     }
 
     /// Applies a change of any node's VipAddresses, and returns whether it concerns this node as a successor.
-    pub(crate) fn placement(&mut self, change: Change<Arc<VipPlacement>>) -> bool {
+    pub(crate) fn placement(&mut self, change: Change<Arc<VipAddress>>) -> bool {
         self.placements.apply(change, &self.node)
     }
 
@@ -209,7 +208,7 @@ impl Index {
         self.leaving.iter()
     }
 
-    pub(crate) fn network(&mut self, change: Change<ObservedNetwork>) {
+    pub(crate) fn network(&mut self, change: Change<VipNetwork>) {
         keep(&mut self.observed_networks, change);
         let all = self.observed_networks.iter().flatten();
         self.networks =
@@ -217,16 +216,20 @@ impl Index {
     }
 
     /// The VipNetworks that select this node and leave it to find their link.
-    pub(crate) fn undeclared(&self) -> impl Iterator<Item = (&String, &ObservedNetwork)> {
+    pub(crate) fn undeclared(&self) -> impl Iterator<Item = (&String, &VipNetwork)> {
         self.observed_networks.iter().flatten().filter(|(_, one)| {
-            one.network.spec.needs_detection() && self.is_selected(one.network.spec.node_selector.as_ref())
+            one.spec.needs_detection() && self.is_selected(one.spec.node_selector.as_ref())
         })
     }
 
     /// The addresses of pools that this node has to probe, each with its VipNetwork.
     pub(crate) fn pool_probes(&self) -> impl Iterator<Item = (&str, IpAddr)> {
         self.observed_networks.iter().flatten().flat_map(|(name, one)| {
-            let own = one.link.probe.iter().filter(|probe| probe.node_name == self.node);
+            let own = one
+                .status
+                .iter()
+                .flat_map(|status| &status.probe)
+                .filter(|probe| probe.node_name == self.node);
             own.flat_map(|probe| &probe.addresses)
                 .filter_map(|text| Some((name.as_str(), text.parse().ok()?)))
         })

@@ -8,10 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use litek8s_crds::Finding;
 use litek8s_crds::attachment::RouterState;
 use litek8s_crds::detection::{DetectedLink, is_on_link};
-use litek8s_crds::v1::VipNetworkSpec;
+use litek8s_crds::{Finding, VipNetworkSpec};
 use litek8s_kernel::Uplinks;
 use litek8s_plan::{Interface, Mac};
 

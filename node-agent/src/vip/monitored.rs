@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use kube::ResourceExt;
-use litek8s_crds::v1::VipNetworkSpec;
-use litek8s_crds::{ObservedNetwork, VipPlacement, names};
+use litek8s_crds::{VipAddress, VipNetwork, VipNetworkSpec, names};
 
 use crate::change::Change;
 use crate::probe_targets::{Probe, VipTarget, VipTargets};
@@ -41,7 +40,7 @@ pub(crate) struct MonitoredNodes {
     own: String,
     nodes: BTreeMap<String, Seen>,
     networks: BTreeMap<String, VipNetworkSpec>,
-    addresses: BTreeMap<String, Arc<VipPlacement>>,
+    addresses: BTreeMap<String, Arc<VipAddress>>,
 }
 
 impl MonitoredNodes {
@@ -53,11 +52,11 @@ impl MonitoredNodes {
         apply(&mut self.nodes, change, |node| (node.name.clone(), node));
     }
 
-    pub(crate) fn apply_network(&mut self, change: Change<ObservedNetwork>) {
+    pub(crate) fn apply_network(&mut self, change: Change<VipNetwork>) {
         apply(&mut self.networks, change, |network| (network.name_any(), network.completed()));
     }
 
-    pub(crate) fn apply_address(&mut self, change: Change<Arc<VipPlacement>>) {
+    pub(crate) fn apply_address(&mut self, change: Change<Arc<VipAddress>>) {
         apply(&mut self.addresses, change, |address| (vips::key_of(&address), address));
     }
 
@@ -94,7 +93,8 @@ impl MonitoredNodes {
             let is_routed = cidr.prefix_len() == cidr.max_prefix_len();
             if is_routed && bgp.is_some_and(|bgp| bgp.is_anycast(spec.egress_enabled)) {
                 // An anycast VIP answers while any of its nodes lives, so their own addresses are probed instead.
-                for node in placement.successors.iter().map(|successor| &successor.node).chain([&spec.node]) {
+                for node in placement.successors().iter().map(|successor| &successor.node).chain([&spec.node])
+                {
                     let own = self.address_of(node).map(|address| Candidate {
                         address,
                         uid: None,

@@ -8,8 +8,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use litek8s_crds::attachment::{AttachmentReport, AttachmentReports, RouterState};
 use litek8s_crds::detection::is_link_local;
-use litek8s_crds::v1::VipNetworkSpec;
-use litek8s_crds::{Finding, VipAddressSpec};
+use litek8s_crds::{Finding, VipAddressSpec, VipNetworkSpec};
 use litek8s_kernel::{Kernel, Master};
 use litek8s_plan::{Interface, Observed};
 use tokio::time::Instant;
@@ -68,8 +67,7 @@ impl Survey {
         let links = self.links.clone();
         let detected = links.iter().filter_map(|(network, (link, _))| {
             let mut spec = index.spec(network)?.clone();
-            (spec.base.network_cidr, spec.base.gateway_ip) =
-                (link.network.to_string(), link.gateway.to_string());
+            (spec.network_cidr, spec.gateway_ip) = (link.network.to_string(), link.gateway.to_string());
             Some((network.as_str(), spec, link.interface.as_str()))
         });
         let networks: Vec<(&str, VipNetworkSpec, &str)> = named.chain(detected).collect();
@@ -145,8 +143,8 @@ impl Survey {
             routers: states,
         };
         for (name, observed) in index.undeclared() {
-            let spec = &observed.network.spec;
-            let (outcome, probed) = Search::new(&evidence, spec, observed.link.detected.as_ref()).run();
+            let spec = &observed.spec;
+            let (outcome, probed) = Search::new(&evidence, spec, observed.detected()).run();
             routers.extend(probed);
             let before =
                 self.links.remove(name).filter(|(link, _)| spec.allows(link.network, Some(link.gateway)));

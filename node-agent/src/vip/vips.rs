@@ -5,8 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ObjectReference;
-use litek8s_crds::v1::VipNetworkSpec;
-use litek8s_crds::{ObservedNetwork, VipAddress, names};
+use litek8s_crds::{VipAddress, VipNetwork, VipNetworkSpec, names};
 use litek8s_plan::{Mac, Vip};
 
 /// Why a VipAddress is not part of the plan: reason and message for its condition.
@@ -79,9 +78,9 @@ pub(crate) fn read(address: &VipAddress) -> Result<Vip, Unusable> {
 }
 
 /// The completed specification of a VipNetwork, with the gateway that it has for `node`.
-pub(crate) fn network_on(network: &ObservedNetwork, node: &str) -> VipNetworkSpec {
+pub(crate) fn network_on(network: &VipNetwork, node: &str) -> VipNetworkSpec {
     let mut spec = network.completed();
-    spec.base.gateway_ip = spec.gateway_on(node).to_owned();
+    spec.gateway_ip = spec.gateway_on(node).to_owned();
     spec
 }
 

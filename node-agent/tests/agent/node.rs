@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use litek8s_kernel::{Links, Netns};
-use litek8s_node_agent::Options;
+use litek8s_node_agent::{Builder, Options};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -189,7 +189,7 @@ impl Place {
     }
 
     pub(crate) async fn cleanup(&self) {
-        litek8s_node_agent::run(self.options(&["--cleanup"]), CancellationToken::new()).await.unwrap();
+        Builder::new(self.options(&["--cleanup"])).run(CancellationToken::new()).await.unwrap();
     }
 
     /// The value of one of the agent's counters.
@@ -203,7 +203,7 @@ impl Place {
 
 fn start(options: Options) -> Agent {
     let shutdown = CancellationToken::new();
-    let task = tokio::spawn(litek8s_node_agent::run(options, shutdown.clone()));
+    let task = tokio::spawn(Builder::new(options).run(shutdown.clone()));
     Agent { shutdown, task }
 }
 

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use litek8s_crds::node_claims::{
     self, ANNOTATION_GATEWAY_ADDRESSES, ANNOTATION_NAME, ANNOTATION_VIP_ADDRESSES,
 };
-use litek8s_crds::{ObservedNetwork, names};
+use litek8s_crds::{VipNetwork, names};
 use litek8s_store::{GroupResource, View};
 use serde::Deserialize;
 use serde_json::Value;
@@ -111,7 +111,7 @@ impl Claim {
 
 /// A VipNetwork shares the addresses outside its pool with the nodes that are attached to it.
 fn reserves(object: &Value, node: &Value, address: IpAddr) -> bool {
-    let Ok(network) = ObservedNetwork::deserialize(object).map(|network| network.completed()) else {
+    let Ok(network) = VipNetwork::deserialize(object).map(|network| network.completed()) else {
         return false;
     };
     let labels = BTreeMap::<String, String>::deserialize(&node["metadata"]["labels"]).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Tests the network with real packets, and `down` after every way in which a start can end. They need root.
 
-use litek8s_dev::internal::Progress;
+use litek8s_dev::Progress;
 
 use super::*;
 use crate::state::{Directory, Phase, State};

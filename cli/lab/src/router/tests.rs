@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use litek8s_dev::internal::{Between, Progress};
+use litek8s_dev::{Between, Progress};
 
 use super::*;
 use crate::{Layout, Part, cut, down};

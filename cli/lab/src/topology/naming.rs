@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use litek8s_dev::internal::Naming;
+use litek8s_dev::Naming;
 
 use super::Topology;
 use crate::Member;

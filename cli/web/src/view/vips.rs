@@ -27,7 +27,7 @@ pub(super) struct Vip {
 
 /// One entry per address, in their numerical order. During a move, that of the new node.
 pub(super) fn vips(objects: &Snapshot) -> Vec<Vip> {
-    let mut all: Vec<&VipAddress> = objects.addresses.sorted().map(|placed| &placed.address).collect();
+    let mut all: Vec<&VipAddress> = objects.addresses.sorted().collect();
     all.sort_by_key(|object| object.metadata.deletion_timestamp.is_none());
     let by_address: BTreeMap<(Option<IpAddr>, String), Vip> = all
         .into_iter()

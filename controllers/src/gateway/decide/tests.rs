@@ -21,8 +21,9 @@ fn gateway(name: &str, destination: &str, table: i64, priority: i64) -> Gateway 
             route_table: table,
             routing_priority: priority,
             pod_selector: PodSelector { match_labels: BTreeMap::from([("app".into(), "edge".into())]) },
-        }
-        .into(),
+            pod_namespace: None,
+            clients: None,
+        },
         ready_reason: None,
         degraded_reason: None,
     }
@@ -51,7 +52,7 @@ fn refused(why: &str) -> GatewayOnNode {
 }
 
 fn agent(node: &str, says: &[(&str, GatewayOnNode)]) -> Agent {
-    let says = says.iter().map(|(gateway, stands)| ((*gateway).into(), stands.clone().into()));
+    let says = says.iter().map(|(gateway, stands)| ((*gateway).into(), stands.clone()));
     Agent { node: node.into(), gateways: says.collect(), ..Agent::default() }
 }
 
@@ -127,7 +128,7 @@ fn what_is_new_is_made_before_what_is_old_goes() {
     let decision = decide(&inputs, &BTreeMap::new());
     assert!(matches!(&decision.actions[..], [Action::Create(_), Action::Delete { .. }]), "{decision}");
     settle(&mut inputs);
-    inputs.gateways[0].spec.route.route_table = 201;
+    inputs.gateways[0].spec.route_table = 201;
     let decision = settle(&mut inputs);
     assert!(matches!(&decision.actions[..], [Action::Create(_), Action::Delete { .. }]), "{decision}");
     assert_eq!(inputs.routes.len(), 1);
@@ -227,11 +228,11 @@ fn a_gateway_behind_a_wider_one_with_a_lower_priority_is_shadowed() {
         reports.into_iter().map(|report| report.degraded.reason).collect()
     };
     assert_eq!(degraded(&inputs), ["AsExpected", "Shadowed"]);
-    inputs.gateways[1].spec.route.routing_priority = 50;
+    inputs.gateways[1].spec.routing_priority = 50;
     assert_eq!(degraded(&inputs), ["AsExpected", "AsExpected"]);
     // Both routes are in one table: the longer prefix wins, whatever the priorities are.
-    inputs.gateways[1].spec.route.routing_priority = 200;
-    inputs.gateways[1].spec.route.route_table = 200;
+    inputs.gateways[1].spec.routing_priority = 200;
+    inputs.gateways[1].spec.route_table = 200;
     assert_eq!(degraded(&inputs), ["AsExpected", "AsExpected"]);
 }
 

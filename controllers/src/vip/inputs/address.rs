@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use kube::ResourceExt;
-use litek8s_crds::v1::VipAddress;
-use litek8s_crds::{VipAddressSpec, VipEndpoint, VipService, VipSuccessor, WantedMove, names};
+use litek8s_crds::{VipAddress, VipAddressSpec, VipEndpoint, VipService, VipSuccessor, WantedMove, names};
 
 use super::objects::{is_deleting, is_managed};
 use crate::cidr;
@@ -82,7 +81,7 @@ impl Address {
             reason: address.annotations().get(names::ANNOTATION_PLACEMENT).cloned(),
             shared_epoch: address.is_shareable().then(|| address.route_epoch()),
             is_deleted_in_use: address.is_shareable() && is_deleting(address),
-            successors: address.successors.clone(),
+            successors: address.successors().to_vec(),
             recorded_outage: ready.and_then(|ready| Outage::from_reason(&ready.reason)),
         }
     }

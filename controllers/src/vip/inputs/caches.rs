@@ -7,8 +7,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_client::Selector;
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{ObservedNetwork, VipConfig, VipGuard, VipPlacement};
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
 
 use super::objects::{Objects, SERVICE_NAME, is_guarded};
 use super::{address, guards};
@@ -47,10 +46,10 @@ pub(crate) struct Caches {
     nodes: Cache<Node>,
     namespaces: Cache<Namespace>,
     configs: Cache<VipConfig>,
-    networks: Cache<ObservedNetwork>,
+    networks: Cache<VipNetwork>,
     gateways: Cache<VipGateway>,
     guards: Cache<VipGuard>,
-    addresses: Cache<VipPlacement>,
+    addresses: Cache<VipAddress>,
     agents: AgentLeases,
     pods: OnceLock<Cache<PodSummary>>,
     watches: Watches,
@@ -81,7 +80,7 @@ impl Caches {
             networks: watches.subscribe(Selector::all(), trigger.on_change()),
             gateways: watches.subscribe(Selector::all(), trigger.on_change()),
             guards: watches.subscribe(Selector::all(), trigger.on_change()),
-            addresses: watches.subscribe::<VipPlacement>(Selector::all(), move |change| match change {
+            addresses: watches.subscribe::<VipAddress>(Selector::all(), move |change| match change {
                 Change::Relisting => {}
                 Change::Applied { new, .. } if address::is_released(new) => for_addresses.fire_urgently(),
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_addresses.fire(),
@@ -116,7 +115,6 @@ impl Caches {
     pub(crate) fn objects(&self) -> Objects {
         let services = self.services.all();
         let pods = services.iter().any(|service| is_guarded(service)).then(|| self.pods()).flatten();
-        let networks = self.networks.all();
         let mut objects = Objects {
             services,
             pods,
@@ -124,8 +122,7 @@ impl Caches {
             nodes: self.nodes.all(),
             namespaces: self.namespaces.all(),
             configs: self.configs.all(),
-            networks: networks.iter().map(|one| Arc::new(one.network.clone())).collect(),
-            links: networks.iter().map(|one| (one.name_any(), one.link.clone())).collect(),
+            networks: self.networks.all(),
             gateways: self.gateways.all(),
             guards: self.guards.all(),
             addresses: self.addresses.all(),
@@ -153,7 +150,7 @@ impl Caches {
     }
 
     /// A VipAddress.
-    pub(crate) fn address(&self, namespace: &str, name: &str) -> Option<Arc<VipPlacement>> {
+    pub(crate) fn address(&self, namespace: &str, name: &str) -> Option<Arc<VipAddress>> {
         self.addresses.get(namespace, name)
     }
 }

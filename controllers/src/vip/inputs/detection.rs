@@ -17,8 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use litek8s_crds::attachment::{Addressing, AttachmentReport, RouterState};
 use litek8s_crds::detection::{DetectedLink, DetectedNode};
-use litek8s_crds::names;
-use litek8s_crds::v1::VipNetwork;
+use litek8s_crds::{VipNetwork, names};
 
 use super::objects::Objects;
 use crate::runtime::liveness::LeaseFact;
@@ -76,8 +75,7 @@ impl Detection {
             return this;
         }
         let name = network.name_any();
-        let stored = objects.links.get(&name).and_then(|link| link.detected.as_ref());
-        let stored = stored.filter(|link| link.in_use(&network.spec).is_some());
+        let stored = network.detected().filter(|link| link.in_use(&network.spec).is_some());
         let nodes = candidates(network, objects, outages, stored);
         let stored = stored.filter(|link| !identity::is_moved(link, &network.spec, &nodes));
         let deadline = later(waiting_since(network, now), REPORT_TIMEOUT);

@@ -28,11 +28,11 @@ pub(crate) type Annotations = BTreeMap<&'static str, String>;
 
 /// A VipGuard that this controller manages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GuardFact {
+pub(crate) struct GuardFact {
     /// The node.
-    pub node: String,
+    pub(crate) node: String,
     /// Its pods.
-    pub pods: Vec<VipEndpoint>,
+    pub(crate) pods: Vec<VipEndpoint>,
 }
 
 /// What the VipGuards of nodes with a kubelet need, by node.

@@ -12,10 +12,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use kube::ResourceExt;
-use litek8s_crds::Finding;
 use litek8s_crds::attachment::{Addressing, AttachmentReport, RouterState};
 use litek8s_crds::detection::is_link_local;
-use litek8s_crds::v1::VipNetworkSpec;
+use litek8s_crds::{Finding, VipNetworkSpec};
 
 use super::objects::{Objects, node_addresses};
 use crate::cidr;

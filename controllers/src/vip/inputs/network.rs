@@ -4,9 +4,8 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use litek8s_crds::Allocation;
 use litek8s_crds::detection::DetectedLink;
-use litek8s_crds::v1::{VipNetwork, VipNetworkSpec};
+use litek8s_crds::{Allocation, VipNetwork, VipNetworkSpec};
 
 use super::detection::Detection;
 use super::membership::{Exclusion, Membership};
@@ -33,9 +32,11 @@ impl Network {
     pub(super) fn read(network: &VipNetwork, objects: &Objects, outages: &Outages, now: Timestamp) -> Self {
         let (name, detection) = (network.name_any(), Detection::of(network, objects, outages, now));
         let spec = network.spec.completed(detection.status.as_ref());
-        let allocations = objects.links.get(&name).and_then(|link| link.allocations.clone());
         Self {
-            allocations: allocations.or_else(|| network.status.is_none().then(Vec::new)),
+            allocations: network
+                .status
+                .as_ref()
+                .map_or(Some(Vec::new()), |status| status.allocations.clone()),
             uid: network.uid().unwrap_or_default(),
             created: created(network),
             generation: network.metadata.generation.unwrap_or_default(),

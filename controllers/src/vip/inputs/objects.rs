@@ -10,8 +10,9 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use litek8s_crds::load_balancer::{self, Balancer, Facts};
-use litek8s_crds::v1::{VipGateway, VipNetwork};
-use litek8s_crds::{LinkStatus, VipConfig, VipGuard, VipPlacement, VipService, names, other_load_balancer};
+use litek8s_crds::{
+    VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipService, names, other_load_balancer,
+};
 
 use super::request::Request;
 use crate::cidr;
@@ -36,14 +37,12 @@ pub struct Objects {
     pub configs: Vec<Arc<VipConfig>>,
     /// The VipNetworks.
     pub networks: Vec<Arc<VipNetwork>>,
-    /// The rest of their statuses, by name.
-    pub links: BTreeMap<String, LinkStatus>,
     /// The VipGateways.
     pub gateways: Vec<Arc<VipGateway>>,
     /// The VipGuards.
     pub guards: Vec<Arc<VipGuard>>,
     /// The VipAddresses.
-    pub addresses: Vec<Arc<VipPlacement>>,
+    pub addresses: Vec<Arc<VipAddress>>,
     /// `None` while no Service needs them, or while they are not listed yet.
     pub(crate) pods: Option<Vec<Arc<PodSummary>>>,
     /// The agents' Leases.

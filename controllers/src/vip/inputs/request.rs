@@ -4,12 +4,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
-use litek8s_crds::names;
 use litek8s_crds::service_annotations::{
     FOREIGN_ADDRESSES, FOREIGN_POOL, KUBE_VIP_ADDRESSES, SHARING_KEY, first, own_addresses,
     requested_addresses,
 };
-use litek8s_crds::v1::VipNetwork;
+use litek8s_crds::{VipNetwork, names};
 
 use crate::cidr;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_crds::BgpAdvertisement;
 use litek8s_crds::detection::is_on_link;
-use litek8s_crds::v1::BgpAdvertisement;
 
 use super::memory::Memory;
 use crate::cidr;

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use litek8s_crds::{VipPlacement, names};
+use litek8s_crds::{VipAddress, names};
 use serde_json::{Value, json};
 
 use crate::runtime::outage::Outage;
@@ -42,7 +42,7 @@ impl StatusWriter {
     pub(crate) async fn write(
         &mut self,
         mut changes: StatusChanges,
-        addresses: &[Arc<VipPlacement>],
+        addresses: &[Arc<VipAddress>],
         now: Timestamp,
     ) -> (usize, Option<Duration>) {
         self.written.retain(|_, written| written.elapsed() < WRITE_INTERVAL);
@@ -69,7 +69,7 @@ impl StatusWriter {
             match result {
                 Ok(stored) => {
                     let wanted = changes.successors.get(&uid);
-                    is_pruned |= wanted.is_some_and(|wanted| *wanted != stored.successors);
+                    is_pruned |= wanted.is_some_and(|wanted| *wanted != stored.successors());
                 }
                 // The object has changed: the watch will report it.
                 Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
@@ -96,9 +96,9 @@ impl StatusWriter {
     }
 
     /// Patches the cached version only, so that a newer report of the agent is never overwritten.
-    async fn patch(&self, address: &VipPlacement, status: Value) -> kube::Result<VipPlacement> {
+    async fn patch(&self, address: &VipAddress, status: Value) -> kube::Result<VipAddress> {
         let api =
-            Api::<VipPlacement>::namespaced(self.client.clone(), &address.namespace().unwrap_or_default());
+            Api::<VipAddress>::namespaced(self.client.clone(), &address.namespace().unwrap_or_default());
         let parameters = PatchParams { field_manager: Some(self.manager.clone()), ..PatchParams::default() };
         let body = json!({"metadata": {"resourceVersion": address.resource_version()}, "status": status});
         api.patch_status(&address.name_any(), &parameters, &Patch::Merge(&body)).await
@@ -107,18 +107,18 @@ impl StatusWriter {
 
 impl Plan {
     /// The merge patch that this plan makes to the status of a VipAddress, if any.
-    pub fn status_patch(&self, address: &VipPlacement, now: Timestamp) -> Option<Value> {
+    pub fn status_patch(&self, address: &VipAddress, now: Timestamp) -> Option<Value> {
         status(&self.statuses, address.metadata.uid.as_deref()?, address, now)
     }
 }
 
 /// The merge patch of a status; `None` if it is right.
-fn status(changes: &StatusChanges, uid: &str, address: &VipPlacement, now: Timestamp) -> Option<Value> {
+fn status(changes: &StatusChanges, uid: &str, address: &VipAddress, now: Timestamp) -> Option<Value> {
     let mut status = Value::Null;
     if let Some(successors) = changes.successors.get(uid) {
         status["successors"] = json!(successors);
         if changes.lost_advertisers.contains(uid) {
-            status["lostAdvertisers"] = json!(address.lost_advertisers.unwrap_or(0).saturating_add(1));
+            status["lostAdvertisers"] = json!(address.lost_advertisers().saturating_add(1));
         }
     }
     if let Some(&outage) = changes.outages.get(uid) {
@@ -129,7 +129,7 @@ fn status(changes: &StatusChanges, uid: &str, address: &VipPlacement, now: Times
 
 /// The conditions with the outage in place of those that claim that the VIP answers. `Programmed` stays, because the
 /// neighbours probe only programmed VIPs.
-fn conditions(address: &VipPlacement, outage: Outage, now: Timestamp) -> Vec<Condition> {
+fn conditions(address: &VipAddress, outage: Outage, now: Timestamp) -> Vec<Condition> {
     let verdict = Verdict::new(false, outage.reason(), outage.describe(&address.spec.node));
     let before = address.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     let replace = |old: &Condition| match old.type_.as_str() {

@@ -12,8 +12,9 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
 use litek8s_crds::other_load_balancer::IngressWrites;
-use litek8s_crds::v1::VipNetwork;
-use litek8s_crds::{LinkStatus, PoolProbe, VipAddress, VipConfig, VipEndpoint, VipGuard, names};
+use litek8s_crds::{
+    PoolProbe, VipAddress, VipConfig, VipEndpoint, VipGuard, VipNetwork, VipNetworkStatus, names,
+};
 use litek8s_daemon::backoff::Backoff;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -345,16 +346,16 @@ impl Executor {
         for report in &decision.networks {
             let network = objects.networks.iter().find(|network| network.name_any() == report.name);
             let before = network.and_then(|network| network.status.clone()).unwrap_or_default();
-            let wanted = status::network(report, &before, now);
-            let mut link = LinkStatus::default();
-            link.detected = round.inputs.network(&report.name).and_then(|one| one.detected().cloned());
-            link.probe = round.probes.get(&report.name).cloned();
-            link.allocations = decision.memory.allocations.status(&report.name);
-            if wanted != before || objects.links.get(&report.name) != Some(&link) {
+            let wanted = VipNetworkStatus {
+                detected: round.inputs.network(&report.name).and_then(|one| one.detected().cloned()),
+                probe: round.probes.get(&report.name).cloned(),
+                allocations: decision.memory.allocations.status(&report.name),
+                ..status::network(report, &before, now)
+            };
+            if wanted != before {
                 let api: Api<VipNetwork> = Api::all(this.client.clone());
                 let cached = network.and_then(|network| network.metadata.resource_version.clone());
-                let status = status::with_link(&wanted, &link);
-                writes.push(this.status(api, report.name.clone(), cached, json!({}), status));
+                writes.push(this.status(api, report.name.clone(), cached, json!({}), json!(wanted)));
             }
         }
         let mut ingresses = BTreeMap::new();

@@ -268,7 +268,7 @@ mod tests {
     fn a_decision_is_told_by_state_reason_node_and_network() {
         let mut inputs = inputs();
         let listed = ["203.0.113.10", "203.0.113.11", "198.51.100.1"];
-        inputs.networks[0].spec.base.pool = vec!["203.0.113.11-203.0.113.14".into()];
+        inputs.networks[0].spec.pool = vec!["203.0.113.11-203.0.113.14".into()];
         inputs.networks[0].spec.pool_only = Some(false);
         inputs.services = vec![service("web", &listed, &[("a", 1)]), service("idle", &["203.0.113.20"], &[])];
         let (registry, decision) = (Metrics::default(), decide(&inputs, &Memory::default()));

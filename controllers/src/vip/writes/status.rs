@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
-use litek8s_crds::{LinkStatus, VipConfigStatus, VipNetworkStatus, names};
+use litek8s_crds::{VipConfigStatus, VipNetworkStatus, names};
 use serde_json::{Value, json};
 
 use crate::runtime::condition;
@@ -27,7 +27,7 @@ pub(crate) fn config(report: &ConfigReport, before: &VipConfigStatus, now: Times
     }
 }
 
-/// The status of a VipNetwork.
+/// The conditions, counts and warnings in the status of a VipNetwork.
 pub(crate) fn network(report: &NetworkReport, before: &VipNetworkStatus, now: Timestamp) -> VipNetworkStatus {
     let generation = Some(report.generation);
     let condition = |kind, verdict| condition(kind, verdict, generation, &before.conditions, now);
@@ -41,13 +41,8 @@ pub(crate) fn network(report: &NetworkReport, before: &VipNetworkStatus, now: Ti
         used_addresses: report.used,
         free_addresses: report.free,
         warnings: report.warnings.clone(),
+        ..VipNetworkStatus::default()
     }
-}
-
-/// The whole status of a VipNetwork.
-pub(crate) fn with_link(status: &VipNetworkStatus, link: &LinkStatus) -> Value {
-    let fields = [json!(status), json!(link)].into_iter().filter_map(|part| part.as_object().cloned());
-    Value::Object(fields.flatten().collect())
 }
 
 /// The fields of a Service's status that this controller owns; `None` when they are already as they should be.

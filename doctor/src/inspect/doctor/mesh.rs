@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use litek8s_controllers::internal::few;
+use litek8s_controllers::few;
 use litek8s_crds::PathKind;
 
 use crate::inspect::finding::{Area, Finding, Severity};
@@ -188,17 +188,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::inspect::diagnose_mesh;
     use crate::inspect::paths::tests::{condition, homes, lose, node};
+
+    fn diagnose(nodes: &[Arc<Node>]) -> MeshDiagnosis {
+        MeshDiagnosis::of(nodes, &NodeStates::without_leases(nodes))
+    }
 
     fn found(nodes: &[Arc<Node>]) -> Vec<String> {
         let line = |one: Finding| format!("{} {} {} {}", one.severity, one.area, one.object, one.reason);
-        diagnose_mesh(nodes).findings.into_iter().map(line).collect()
+        diagnose(nodes).findings.into_iter().map(line).collect()
     }
 
     #[test]
     fn a_working_relay_is_no_finding_and_a_failed_one_is() {
-        let working = diagnose_mesh(&homes("via cloud", &[]));
+        let working = diagnose(&homes("via cloud", &[]));
         assert_eq!((working.direct, working.relayed, working.broken, working.findings.len()), (2, 1, 0, 0));
         assert_eq!(found(&homes("via cloud", &["cloud"])), ["error relays Node cloud RelayFailed"]);
         assert_eq!(found(&homes("via other", &["cloud"])), ["warning relays Node cloud RelayFailed"]);
@@ -214,7 +217,7 @@ mod tests {
         }
         let mut nodes = homes("via cloud", &[]);
         nodes[..2].iter_mut().for_each(|node| lose(node, "CutOff"));
-        let cut = diagnose_mesh(&nodes);
+        let cut = diagnose(&nodes);
         assert_eq!((cut.direct, cut.relayed, cut.broken, cut.unknown, cut.findings.len()), (0, 0, 2, 1, 0));
     }
 

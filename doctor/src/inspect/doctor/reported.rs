@@ -2,8 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use litek8s_crds::v1::{VipGateway, VipNetwork};
-use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipPlacement, client_address, names};
+use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipGateway, VipNetwork, client_address, names};
 
 use super::cures::cure;
 use crate::inspect::finding::{Area, Finding, Severity};
@@ -55,7 +54,7 @@ impl Reported for VipNetwork {
     }
 }
 
-impl Reported for VipPlacement {
+impl Reported for VipAddress {
     fn findings(&self) -> Vec<Finding> {
         let object = placed_title(self);
         of_conditions(Area::Vips, &object, self.status.iter().flat_map(|status| &status.conditions))

@@ -2,7 +2,9 @@
 
 use ipnet::IpNet;
 use kube::ResourceExt;
-use litek8s_controllers::internal::{Network, cidr, few, mesh_facts, named_pod_networks};
+use litek8s_controllers::mesh;
+use litek8s_controllers::vip::{Network, named_pod_networks};
+use litek8s_controllers::{cidr, few};
 use litek8s_crds::{VipConfigSpec, names};
 
 use crate::inspect::finding::{Area, Finding, Severity};
@@ -114,7 +116,7 @@ fn network(network: &Network, snapshot: &VipSnapshot) -> Vec<Finding> {
         found.push(warning(&object, "SeveralLinks", message).with_cure(cure));
     }
     let Some(own) = cidr::network(&spec.network_cidr) else { return found };
-    let overlapping = mesh_facts(&snapshot.objects.nodes).into_iter().find_map(|node| {
+    let overlapping = mesh::facts(&snapshot.objects.nodes).into_iter().find_map(|node| {
         let pods: IpNet = node.pod_cidrs.into_iter().find(|pods| cidr::overlap(pods, &own))?;
         Some(format!(
             "{own} overlaps {pods}, the pod network of Node {}, so replies are routed to pods instead of \

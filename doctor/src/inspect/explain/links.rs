@@ -3,8 +3,7 @@
 use std::fmt;
 
 use litek8s_command::output::printable;
-use litek8s_controllers::internal::Inputs;
-use litek8s_controllers::vip::NetworkReport;
+use litek8s_controllers::vip::{Inputs, NetworkReport};
 use litek8s_crds::detection::{DetectedLink, DetectedNode};
 use serde::Serialize;
 

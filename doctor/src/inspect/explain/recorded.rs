@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1 as core;
 use kube::ResourceExt;
-use litek8s_controllers::internal::Objects;
-use litek8s_controllers::internal::cidr;
+use litek8s_controllers::cidr;
+use litek8s_controllers::vip::Objects;
 use litek8s_crds::names;
 
 use super::{Address, Explanation, Service};

@@ -1,8 +1,7 @@
 //! The nodes' BGP sessions, from their agents' Leases. Pure.
 
 use kube::ResourceExt;
-use litek8s_crds::v1::VipNetwork;
-use litek8s_crds::{BgpPeer, VipPlacement};
+use litek8s_crds::{BgpPeer, VipAddress, VipNetwork};
 
 use super::Item;
 use crate::inspect::finding::Severity;
@@ -67,9 +66,9 @@ pub(super) fn peers(snapshot: &Snapshot) -> Vec<Item> {
 }
 
 /// The nodes at which a VIP's clients arrive, its holder first.
-pub(crate) fn entry_nodes(address: &VipPlacement, network: Option<&VipNetwork>) -> Vec<String> {
+pub(crate) fn entry_nodes(address: &VipAddress, network: Option<&VipNetwork>) -> Vec<String> {
     let bgp = network.and_then(|network| network.spec.bgp.as_ref());
     let is_anycast = bgp.is_some_and(|bgp| bgp.is_anycast(address.spec.egress_enabled));
-    let others = address.successors.iter().filter(|_| is_anycast).map(|successor| &successor.node);
+    let others = address.successors().iter().filter(|_| is_anycast).map(|successor| &successor.node);
     [&address.spec.node].into_iter().chain(others).cloned().collect()
 }

@@ -4,9 +4,8 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
-use litek8s_controllers::internal::cidr;
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{MeshPeer, names};
+use litek8s_controllers::cidr;
+use litek8s_crds::{MeshPeer, VipGateway, names};
 use litek8s_policy_compiler::model::{Connection, Model};
 use litek8s_policy_compiler::{node_addresses, pod_addresses};
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Service, ServicePort, ServiceSpec};
 use kube::ResourceExt;
-use litek8s_controllers::internal::cidr;
+use litek8s_controllers::cidr;
 use litek8s_crds::client_address::{self, ANNOTATION_PRESERVE, TunnelReport};
 use litek8s_crds::load_balancer::Balancer;
 use litek8s_crds::openings::{At, Cause, openings};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt;
-use litek8s_controllers::internal::{Inputs, LeaseFact, Objects, Plan, cidr, decide_vips};
-use litek8s_controllers::vip::{AddressReport, AddressState, Memory};
+use litek8s_controllers::vip::{self, AddressReport, AddressState, Inputs, Memory, Objects, Plan};
+use litek8s_controllers::{LeaseFact, cidr};
 use litek8s_crds::{Finding, VipService, names};
 use litek8s_liveness::AgentReport;
 
@@ -36,8 +36,6 @@ impl<'a> VipSnapshot<'a> {
         objects.namespaces = snapshot.namespaces.complete()?.to_vec();
         objects.configs = snapshot.configs.complete()?.to_vec();
         objects.networks = snapshot.networks.complete()?.to_vec();
-        objects.links =
-            snapshot.observed_networks.iter().map(|one| (one.name_any(), one.link.clone())).collect();
         objects.gateways = snapshot.gateways.complete()?.to_vec();
         objects.addresses = snapshot.addresses.complete()?.to_vec();
         objects.guards = snapshot.guards.complete()?.to_vec();
@@ -73,7 +71,7 @@ impl<'a> VipSnapshot<'a> {
 
     /// What a controller that started now would decide.
     pub(crate) fn decide(&self) -> Plan {
-        decide_vips(&self.inputs, &Memory::recall(&self.inputs))
+        vip::decide(&self.inputs, &Memory::recall(&self.inputs))
     }
 }
 

@@ -2,22 +2,21 @@
 
 use kube::ResourceExt;
 use litek8s_client::Change;
-use litek8s_crds::VipPlacement;
-use litek8s_crds::v1::VipGateway;
+use litek8s_crds::{VipAddress, VipGateway};
 
 use super::{Index, Input};
 
 impl Index {
-    pub(super) fn apply_vip_address(&mut self, change: Change<VipPlacement>) {
+    pub(super) fn apply_vip_address(&mut self, change: Change<VipAddress>) {
         let owners = &mut self.node.owners;
         match change {
             Change::Listed(all) => {
                 self.missing.remove(&Input::VipAddresses);
                 owners.clear_vip_addresses();
-                self.dirty.extend(all.iter().flat_map(|one| owners.set_vip_address(&one.address, true)));
+                self.dirty.extend(all.iter().flat_map(|one| owners.set_vip_address(one, true)));
             }
-            Change::Applied(one) => self.dirty.extend(owners.set_vip_address(&one.address, true)),
-            Change::Deleted(one) => self.dirty.extend(owners.set_vip_address(&one.address, false)),
+            Change::Applied(one) => self.dirty.extend(owners.set_vip_address(&one, true)),
+            Change::Deleted(one) => self.dirty.extend(owners.set_vip_address(&one, false)),
         }
     }
 

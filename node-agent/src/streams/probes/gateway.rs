@@ -6,8 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use litek8s_crds::v1::VipNetwork;
-use litek8s_crds::{Probe, ProbeFailure, ProbeKind, VipAddress};
+use litek8s_crds::{Probe, ProbeFailure, ProbeKind, VipAddress, VipNetwork};
 use litek8s_kernel::{Echo, Netns};
 use tokio::time::timeout;
 

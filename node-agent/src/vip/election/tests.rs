@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use litek8s_crds::VipPlacement;
+use litek8s_crds::VipAddress;
 use litek8s_protocol::reachability::{Peer, PeerState};
 use serde_json::json;
 
@@ -20,7 +20,7 @@ fn ip(host: u8) -> IpAddr {
 }
 
 /// The VipAddress on the first of these nodes, with the others as its successors. A node's name is its host number.
-fn placement(order: &[u8]) -> Arc<VipPlacement> {
+fn placement(order: &[u8]) -> Arc<VipAddress> {
     let on = |node: &u8| {
         json!({"node": node.to_string(), "interface": "eth0", "firewallMark": 1, "routeTable": 20_001,
             "routingPriority": 20_001, "endpoints": ["10.42.0.5"], "service": {"namespace": "shop", "name": "web"},

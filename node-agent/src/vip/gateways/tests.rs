@@ -46,7 +46,7 @@ fn the_older_of_two_gateways_with_one_destination_and_table_stays_in_force() {
             let metadata = json!({"name": name, "creationTimestamp": format!("{year}-01-01T00:00:00Z")});
             VipGateway { metadata: serde_json::from_value(metadata).unwrap(), ..gateway("172.30.0.0/16") }
         });
-        both[0].spec.route.route_table = table;
+        both[0].spec.route_table = table;
         let (gateways, refused) = read(both.iter(), &BTreeMap::new(), "n1");
         let plan = litek8s_plan::compile(&Facts { gateways, ..Facts::default() });
         let applied = plan.gateways.iter().filter(|(_, standing)| standing.refused.is_none());

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use kube::ResourceExt;
-use litek8s_crds::VipRoute;
-use litek8s_crds::v1::VipGateway;
+use litek8s_crds::{VipGateway, VipRoute};
 use litek8s_plan::Facts;
 
 use super::Index;

@@ -32,11 +32,11 @@ fn config(mask: i64) -> VipConfig {
     VipConfig::new(names::CONFIG_NAME, serde_json::from_value(spec).unwrap())
 }
 
-fn network() -> ObservedNetwork {
+fn network() -> VipNetwork {
     let spec = serde_json::json!({
         "interface": "eth1", "gatewayIP": "203.0.113.254", "networkCIDR": "203.0.113.0/24",
     });
-    litek8s_crds::v1::VipNetwork::new("public", serde_json::from_value(spec).unwrap()).into()
+    VipNetwork::new("public", serde_json::from_value(spec).unwrap())
 }
 
 fn synced() -> Index {

@@ -30,11 +30,11 @@ fn address(name: &str, node: &str, last: u8, programmed: &str) -> VipAddress {
 }
 
 fn add(index: &mut MonitoredNodes, address: VipAddress) {
-    index.apply_address(Change::Apply(Arc::new(VipPlacement::new(address, Vec::new()))));
+    index.apply_address(Change::Apply(Arc::new(address)));
 }
 
 /// The VipNetwork `public`, with one more field in its spec.
-fn network(field: &str, value: Value) -> Change<ObservedNetwork> {
+fn network(field: &str, value: Value) -> Change<VipNetwork> {
     let mut spec = json!({"interface": "eth1", "gatewayIP": ip(1), "networkCIDR": "203.0.113.0/24"});
     spec[field] = value;
     let object = json!({"apiVersion": "netwrangler.dev/v1", "kind": "VipNetwork",

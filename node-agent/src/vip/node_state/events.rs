@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{ObservedNetwork, VipAddress, VipConfig, VipGuard, VipPlacement, VipRoute};
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
 use litek8s_plan::Mac;
 use litek8s_protocol::reachability::Reachability;
 use tokio::sync::oneshot;
@@ -36,10 +35,10 @@ const SETTLE_STANDBY: Duration = Duration::from_millis(250);
 pub(crate) enum Event {
     /// A change of any VipAddresses, and the part of it that concerns this node's own.
     Address {
-        all: Change<Arc<VipPlacement>>,
+        all: Change<Arc<VipAddress>>,
         own: Option<Box<Change<VipAddress>>>,
     },
-    Network(Box<Change<ObservedNetwork>>),
+    Network(Box<Change<VipNetwork>>),
     Config(Change<VipConfig>),
     Node(Change<Seen>),
     Gateway(Change<VipGateway>),
@@ -143,7 +142,7 @@ impl NodeState {
 
     fn update_addresses(
         &mut self,
-        all: Change<Arc<VipPlacement>>,
+        all: Change<Arc<VipAddress>>,
         own: Option<Change<VipAddress>>,
         now: Instant,
     ) -> Duration {

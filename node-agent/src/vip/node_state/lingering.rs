@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_crds::{VipAddress, VipPlacement};
+use litek8s_crds::VipAddress;
 use tokio::time::Instant;
 
 use crate::change::Change;
@@ -61,7 +61,7 @@ impl Lingering {
 
     /// Ends the wait for a replacement if the change gives the address to another node of the link. Returns whether it
     /// does.
-    pub(super) fn end_if_moved(&mut self, change: &Change<Arc<VipPlacement>>, now: Instant) -> bool {
+    pub(super) fn end_if_moved(&mut self, change: &Change<Arc<VipAddress>>, now: Instant) -> bool {
         let Change::Apply(new) = change else { return false };
         let same = self.0.values_mut().find(|(old, _)| old.spec.virtual_cidr == new.spec.virtual_cidr);
         let Some((old, until)) = same else { return false };

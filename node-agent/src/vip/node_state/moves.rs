@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use litek8s_crds::VipPlacement;
+use litek8s_crds::VipAddress;
 use litek8s_liveness::probes::{ABSENCE_DELAY, QUIET_PERIOD};
 use litek8s_plan::Observed;
 use litek8s_protocol::reachability::{PeerState, Reachability};
@@ -88,7 +88,7 @@ impl NodeState {
     }
 
     /// Records what a change of any node's VipAddresses means for moves. The index must not have the change yet.
-    pub(super) fn record_placements(&mut self, change: &Change<Arc<VipPlacement>>, now: Instant) {
+    pub(super) fn record_placements(&mut self, change: &Change<Arc<VipAddress>>, now: Instant) {
         let (removed, mentioned) = match change {
             Change::Reset(all) => (self.index.placements().all().collect(), all.as_slice()),
             Change::Apply(one) if !one.is_withdrawn() => (Vec::new(), std::slice::from_ref(one)),

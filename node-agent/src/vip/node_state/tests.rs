@@ -20,11 +20,11 @@ fn release_for_the_second_node(lan: &mut Lan) {
     lan.send_to(2, Event::Leaves { address: VIP, mac: Some(mac(1)), comes: Some("home".to_owned()) });
     lan.run(10);
     let mut old = placement(10, 1, &[]);
-    old.address.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+    old.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
     lan.watch(&old, false);
     assert_eq!(lan.await_holders(VIP, &[]), 5);
     assert_eq!(lan.node(1).reason(10), "Released");
-    old.address.status = None;
+    old.status = None;
     lan.watch(&old, true);
 }
 
@@ -165,7 +165,7 @@ fn addresses_of_a_pool_are_probed_on_request_and_for_no_longer() {
     let (mut lan, free) = (Lan::new(1, &[]), address(11));
     let ask = |lan: &mut Lan, addresses: &[IpAddr]| {
         let mut network = lan::network();
-        network.link.probe =
+        network.status.get_or_insert_default().probe =
             serde_json::from_value(serde_json::json!({"nodeName": "n1", "addresses": addresses})).unwrap();
         lan.send_to(1, Event::Network(Box::new(crate::change::Change::Apply(network))));
     };

@@ -6,8 +6,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Object, Selector, Subscription};
-use litek8s_crds::v1::VipGateway;
-use litek8s_crds::{ObservedNetwork, VipAddress, VipConfig, VipGuard, VipPlacement, VipRoute};
+use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork, VipRoute};
 use tokio::sync::mpsc;
 
 use crate::change::{Change, NodeProjection};
@@ -18,8 +17,8 @@ use crate::vip::owner::Event;
 #[derive(Debug)]
 pub(super) enum News {
     /// A change of any VipAddress, not only of this node's.
-    Address(Change<Arc<VipPlacement>>),
-    Network(Box<Change<ObservedNetwork>>),
+    Address(Change<Arc<VipAddress>>),
+    Network(Box<Change<VipNetwork>>),
     Node(Change<Seen>),
 }
 
@@ -27,8 +26,8 @@ pub(super) enum News {
 /// version of each object.
 pub(super) struct Watches {
     node: String,
-    addresses: Subscription<VipPlacement>,
-    networks: Subscription<ObservedNetwork>,
+    addresses: Subscription<VipAddress>,
+    networks: Subscription<VipNetwork>,
     nodes: Subscription<Node>,
     configs: Subscription<VipConfig>,
     gateways: Subscription<VipGateway>,
@@ -111,10 +110,10 @@ impl<'a> Receivers<'a> {
     }
 }
 
-/// The change with the successors, and without them.
-fn split(change: litek8s_client::Change<VipPlacement>) -> (Change<Arc<VipPlacement>>, Change<VipAddress>) {
+/// The change with shared objects, and with copies of them.
+fn split(change: litek8s_client::Change<VipAddress>) -> (Change<Arc<VipAddress>>, Change<VipAddress>) {
     use litek8s_client::Change::{Applied, Deleted, Listed};
-    let address = |placement: &Arc<VipPlacement>| placement.address.clone();
+    let address = |placement: &Arc<VipAddress>| VipAddress::clone(placement);
     match change {
         Listed(all) => (Change::Reset(all.clone()), Change::Reset(all.iter().map(address).collect())),
         Applied(one) => (Change::Apply(one.clone()), Change::Apply(address(&one))),

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_crds::VipNetworkSpec;
 use litek8s_crds::detection::DetectedLink;
-use litek8s_crds::v1::VipNetworkSpec;
 use serde_json::json;
 
 use super::{Candidate, first_router};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use RouterState::{Answers, Lost, Probing, Silent};
-use litek8s_crds::{LinkStatus, VipAddress, VipPlacement};
+use litek8s_crds::VipAddress;
 use serde_json::{from_value, json};
 
 use super::*;
@@ -61,7 +61,7 @@ impl World {
     }
 
     fn select(&mut self, labels: serde_json::Value) {
-        self.network.spec.base.node_selector = from_value(json!({"matchLabels": labels})).unwrap();
+        self.network.spec.node_selector = from_value(json!({"matchLabels": labels})).unwrap();
     }
 
     /// The VipNetwork is in the home of `a`, and `c` has joined from another.
@@ -76,20 +76,19 @@ impl World {
     fn holds_vip(&mut self, node: &str) {
         let mut spec = address("web", 1, "192.168.1.50", node).spec;
         spec.network = "home".into();
-        self.objects.addresses.push(Arc::new(VipPlacement::new(VipAddress::new("web-1", spec), Vec::new())));
+        self.objects.addresses.push(Arc::new(VipAddress::new("web-1", spec)));
     }
 
     fn detect(&mut self) -> Detection {
         let detection = Detection::of(&self.network, &self.objects, &self.outages, at(self.second));
-        let mut link = LinkStatus::default();
-        link.detected.clone_from(&detection.status);
-        self.objects.links.insert("home".into(), link);
+        let status = self.network.status.get_or_insert_default();
+        status.detected.clone_from(&detection.status);
         if detection.problem.is_none() && detection.absence.is_none() {
-            self.network.status = None;
-        } else if self.network.status.is_none() {
+            status.conditions.clear();
+        } else if status.conditions.is_empty() {
             let ready = json!({"type": "Ready", "status": "False", "reason": "Any", "message": "",
                 "lastTransitionTime": Time(at(self.second))});
-            self.network.status = from_value(json!({"conditions": [ready]})).unwrap();
+            status.conditions.push(from_value(ready).unwrap());
         }
         detection
     }
@@ -151,9 +150,9 @@ fn two_homes_with_the_same_addresses_are_never_one_link() {
     assert_eq!(world.attached(), "SeveralLinks");
     world.second = 3600;
     assert_eq!(world.attached(), "SeveralLinks", "the larger home is not preferred");
-    world.network.spec.base.node_selector = from_value(json!({"matchLabels": {"name": "a"}})).unwrap();
+    world.network.spec.node_selector = from_value(json!({"matchLabels": {"name": "a"}})).unwrap();
     assert_eq!(world.attached(), "a");
-    world.network.spec.base.node_selector = None;
+    world.network.spec.node_selector = None;
     assert_eq!(world.attached(), "a b", "a home that joins later changes nothing");
 
     world.hears("a", Lost([2; 6]));
@@ -162,7 +161,7 @@ fn two_homes_with_the_same_addresses_are_never_one_link() {
     world.outages = ["a", "b"].map(|node| (node.to_owned(), Outage::CutOff)).into();
     assert_eq!(world.attached(), "a b");
 
-    world.network.spec.base.node_selector = from_value(json!({"matchLabels": {"name": "c"}})).unwrap();
+    world.network.spec.node_selector = from_value(json!({"matchLabels": {"name": "c"}})).unwrap();
     assert_eq!(world.attached(), "c");
 }
 
@@ -244,7 +243,7 @@ fn a_network_waits_for_its_home_while_its_nodes_are_away_or_deleted() {
     for (number, depart) in departures.into_iter().enumerate() {
         let mut world = World::two_homes();
         let selector = json!({"matchExpressions": [{"key": "name", "operator": "Exists"}]});
-        world.network.spec.base.node_selector = from_value(selector).unwrap();
+        world.network.spec.node_selector = from_value(selector).unwrap();
         world.holds_vip("a");
         world.detect();
         let nodes = world.objects.nodes.clone();
@@ -269,7 +268,7 @@ fn the_owner_moves_a_waiting_network_on_purpose() {
     world.is_elsewhere("a");
     world.select(json!({"name": "misspelt"}));
     assert_eq!(world.attached(), "");
-    world.network.spec.base.node_selector = None;
+    world.network.spec.node_selector = None;
     assert_eq!(world.attached(), "");
     world.hears("c", Probing);
     world.select(json!({"name": "c"}));
@@ -282,7 +281,7 @@ fn the_owner_moves_a_waiting_network_on_purpose() {
     world.detect();
     world.hears("c", Answers([6; 6]));
     assert_eq!(world.attached(), "");
-    world.objects.links.clear();
+    world.network.status.as_mut().unwrap().detected = None;
     assert_eq!(world.attached(), "c");
 }
 
@@ -317,7 +316,7 @@ fn a_link_whose_router_has_never_answered_is_known_by_its_node() {
 #[test]
 fn attached_nodes_get_time_to_report_after_an_edit() {
     let mut world = World::two_homes();
-    world.network.spec.base.interface = "eth-c".into();
+    world.network.spec.interface = "eth-c".into();
     assert_eq!((world.attached().as_str(), world.detect().wake), ("Detectinga", Some(at(10))));
     world.second = 10;
     assert_eq!(world.attached(), "");

@@ -132,7 +132,7 @@ fn a_new_address_gets_the_lowest_free_index() {
 fn an_address_whose_network_no_node_has_is_not_placed() {
     let mut inputs = web(&[10], &[("a", 1), ("b", 1)], &[], 127);
     let mut other = network("other", "198.51.100.0/24", 0);
-    other.spec.base.node_selector = Some(litek8s_crds::Selector {
+    other.spec.node_selector = Some(litek8s_crds::Selector {
         match_labels: [("rack".to_owned(), "2".to_owned())].into(),
         match_expressions: Vec::new(),
     });
@@ -596,7 +596,7 @@ fn vip_addresses_go_with_their_service_network_and_label() {
     assert_eq!(reasons(&shorter), ["delete default/web-2: Service default/web does not list the address"]);
     let mut disabled = base();
     let mut winner = network("winner", "203.0.113.0/26", 0);
-    winner.spec.base.gateway_ip = "203.0.113.62".into();
+    winner.spec.gateway_ip = "203.0.113.62".into();
     disabled.networks.push(winner);
     disabled.addresses.clear();
     settle(&mut disabled, &mut Memory::default());
@@ -606,7 +606,7 @@ fn vip_addresses_go_with_their_service_network_and_label() {
 #[test]
 fn a_network_that_cannot_be_used_keeps_what_it_has() {
     let mut inputs = web(&[10, 11], &[("a", 1)], &[(10, 1, "a")], 127);
-    inputs.networks[0].spec.base.gateway_ip = "198.51.100.1".into();
+    inputs.networks[0].spec.gateway_ip = "198.51.100.1".into();
     let before = inputs.addresses.clone();
     let decision = settle(&mut inputs, &mut Memory::default());
     assert_eq!(inputs.addresses, before);
@@ -617,8 +617,8 @@ fn a_network_that_cannot_be_used_keeps_what_it_has() {
 #[test]
 fn a_change_of_the_network_makes_its_vip_addresses_anew_in_place() {
     let mut inputs = web(&[10, 11], &[("a", 1), ("b", 1)], &[(10, 1, "b"), (11, 2, "a")], 127);
-    inputs.networks[0].spec.base.source_cidrs = vec!["10.1.0.0/16".into(), "10.0.0.0/8".into()];
-    inputs.networks[0].spec.base.node_interfaces =
+    inputs.networks[0].spec.source_cidrs = vec!["10.1.0.0/16".into(), "10.0.0.0/8".into()];
+    inputs.networks[0].spec.node_interfaces =
         vec![litek8s_crds::NodeInterface { node_name: "b".into(), interface: "enp1s0".into() }];
     let slots =
         |inputs: &Inputs| -> Vec<Slot> { inputs.addresses.iter().map(|one| Slot::from(&one.spec)).collect() };

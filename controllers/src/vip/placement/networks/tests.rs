@@ -41,8 +41,8 @@ fn a_network_that_cannot_be_used_says_why() {
     ] {
         let mut inputs = inputs();
         let mut fact = network("n", cidr, 0);
-        fact.spec.base.gateway_ip = gateway.into();
-        fact.spec.base.source_cidrs = sources.iter().map(|text| (*text).to_owned()).collect();
+        fact.spec.gateway_ip = gateway.into();
+        fact.spec.source_cidrs = sources.iter().map(|text| (*text).to_owned()).collect();
         inputs.networks = vec![fact];
         let judged = judge(&inputs, &Memory::default());
         assert!(judged.enabled.is_empty());

@@ -12,7 +12,7 @@ use crate::vip::placement::report::ServiceReport;
 /// Services that list no address, each with an endpoint on `a`, and a pool.
 fn world(names: &[&str], pool: &[&str]) -> Inputs {
     let mut inputs = inputs();
-    inputs.networks[0].spec.base.pool = pool.iter().map(|text| (*text).to_owned()).collect();
+    inputs.networks[0].spec.pool = pool.iter().map(|text| (*text).to_owned()).collect();
     inputs.services = names.iter().map(|name| unnamed(name)).collect();
     inputs
 }
@@ -68,7 +68,7 @@ fn addresses_that_other_devices_use_are_skipped() {
     assert_eq!(said(&decide(&inputs, &memory)), ["one: 203.0.113.22", "two: 203.0.113.23"]);
 
     // Even a freed address is better, but only for ten minutes.
-    inputs.networks[0].spec.base.pool = vec!["203.0.113.20-203.0.113.22".into()];
+    inputs.networks[0].spec.pool = vec!["203.0.113.20-203.0.113.22".into()];
     inputs.services.remove(0);
     inputs.addresses.clear();
     assert_eq!(said(&decide(&inputs, &memory)), ["two: 203.0.113.22"]);
@@ -98,7 +98,7 @@ fn a_service_waits_for_a_used_address_while_the_pool_has_no_better_one() {
     inputs.services[1].endpoints.clear();
     let devices = ["203.0.113.20", "203.0.113.22"];
     assert_eq!(settle_beside(&devices, &mut inputs, &mut memory), ["one: 203.0.113.22", "two: 203.0.113.21"]);
-    inputs.networks[0].spec.base.pool.push("203.0.113.30".to_owned());
+    inputs.networks[0].spec.pool.push("203.0.113.30".to_owned());
     assert_eq!(settle_beside(&devices, &mut inputs, &mut memory), ["one: 203.0.113.30", "two: 203.0.113.21"]);
 }
 
@@ -147,7 +147,7 @@ fn an_address_stays_without_endpoints_without_a_pool_and_without_its_network() {
     written(&mut inputs, &first);
     inputs.services[0].endpoints.clear();
     inputs.addresses.clear();
-    inputs.networks[0].spec.base.pool.clear();
+    inputs.networks[0].spec.pool.clear();
     for step in ["no pool", "no network"] {
         let decision = decide(&inputs, &Memory::default());
         assert_eq!(said(&decision), ["web: 203.0.113.20"], "{step}");
@@ -182,7 +182,7 @@ fn a_service_that_was_given_an_address_is_not_robbed_of_it() {
 fn what_another_implementation_gave_stays_if_it_can_be_a_vip() {
     let mut inputs = world(&["web"], &["203.0.113.20/31"]);
     inputs.nodes[1].addresses = vec!["203.0.113.3".parse().unwrap(), "192.0.2.1".parse().unwrap()];
-    inputs.networks[0].spec.base.pool.push("203.0.113.60".into());
+    inputs.networks[0].spec.pool.push("203.0.113.60".into());
     inputs.services.push(service("listing", &["203.0.113.60"], &[("a", 1)]));
     let mut given = |ip: &str| {
         let had = vec![ip.parse().unwrap()];
@@ -209,7 +209,7 @@ fn who_may_not_have_an_address_takes_none_from_the_pool() {
     let labels = BTreeMap::from([("vips".to_owned(), "public".to_owned())]);
     inputs.namespaces =
         [("default".to_owned(), labels.clone()), ("elsewhere".to_owned(), BTreeMap::new())].into();
-    inputs.networks[0].spec.base.namespace_selector =
+    inputs.networks[0].spec.namespace_selector =
         Some(litek8s_crds::Selector { match_labels: labels, match_expressions: Vec::new() });
     let decision = decide(&inputs, &Memory::default());
     assert_eq!(said(&decision), ["web: 203.0.113.20", "other: "]);
@@ -246,7 +246,7 @@ fn whoever_gets_none_is_told_why_and_gets_the_next_that_is_free() {
 fn each_family_has_an_address_and_one_will_do_where_the_service_says_so() {
     let mut inputs = world(&["web"], &["203.0.113.20"]);
     let mut long = network("long", "2001:db8::/64", 0);
-    long.spec.base.pool = vec!["2001:db8::100-2001:db8::1ff".into()];
+    long.spec.pool = vec!["2001:db8::100-2001:db8::1ff".into()];
     inputs.services[0].families = vec!["IPv6".into(), "IPv4".into()];
     let one = decide(&inputs, &Memory::default());
     assert!(one.services[0].verdict.message.contains("IPv6: NoPool"), "{one}");
@@ -368,7 +368,7 @@ fn a_previous_address_that_a_device_has_taken_is_not_given_back() {
 fn a_restored_service_waits_for_the_network_of_its_address() {
     let mut inputs = world(&["web"], &["203.0.113.50"]);
     let mut home = network("home", "", 0);
-    home.spec.base.pool = vec!["192.168.1.50-192.168.1.59".into()];
+    home.spec.pool = vec!["192.168.1.50-192.168.1.59".into()];
     home.detection.problem = Some(("Detecting", String::new()));
     inputs.networks.push(home);
     inputs.services[0].history.restored = vec!["192.168.1.55".parse().unwrap()];
@@ -390,7 +390,7 @@ fn a_node_that_does_not_probe_delays_an_address_only_briefly() {
 fn services_keep_their_host_parts_in_a_new_prefix_even_during_a_move() {
     let renumber = |inputs: &mut Inputs, prefix: &str| {
         inputs.networks[0] = network("public", &format!("{prefix}::/64"), 0);
-        inputs.networks[0].spec.base.pool = vec![format!("{prefix}::50-{prefix}::59")];
+        inputs.networks[0].spec.pool = vec![format!("{prefix}::50-{prefix}::59")];
         inputs.networks[0].detection.follows_prefix = true;
     };
     let (mut inputs, mut memory) = (world(&["first", "second", "third"], &[]), Memory::default());

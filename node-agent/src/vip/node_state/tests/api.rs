@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
-use litek8s_controllers::internal::{Heard, Inputs, Objects, decide_vips};
-use litek8s_controllers::vip::{Action, Memory};
-use litek8s_crds::{VipPlacement, names};
+use litek8s_controllers::Heard;
+use litek8s_controllers::vip::{self, Action, Inputs, Memory, Objects};
+use litek8s_crds::{VipAddress, names};
 use litek8s_liveness::AgentReport;
 use serde_json::{Value, from_value, json};
 
@@ -28,7 +28,7 @@ const NODE_TIMEOUT: SignedDuration = SignedDuration::from_secs(50);
 /// What the agents' watches report.
 #[derive(Debug, Clone)]
 pub(super) enum Watched {
-    Address(Change<Arc<VipPlacement>>),
+    Address(Change<Arc<VipAddress>>),
     Node(Change<Seen>),
 }
 
@@ -57,7 +57,7 @@ impl Api {
     pub(super) fn new(size: u8, vips: &[IpAddr], now: Timestamp) -> Self {
         let mut api = Self { endpoints: (1..=size).collect(), started: now, ..Self::default() };
         api.objects.configs.push(Arc::new(config()));
-        api.objects.networks.push(Arc::new(network().network));
+        api.objects.networks.push(Arc::new(network()));
         api.objects.nodes = (1..=size).map(|number| api.node(number)).collect();
         for (number, vip) in vips.iter().enumerate() {
             let (name, labels) = (format!("web{number}"), json!({names::LABEL_INGRESS: names::ENABLED}));
@@ -109,7 +109,7 @@ impl Api {
     }
 
     /// The VipAddress of a VIP.
-    pub(super) fn placement(&self, vip: IpAddr) -> Option<&VipPlacement> {
+    pub(super) fn placement(&self, vip: IpAddr) -> Option<&VipAddress> {
         self.objects
             .addresses
             .iter()
@@ -160,7 +160,7 @@ impl Api {
 
     /// A merge patch of a status, which fails if it names another version than the stored one.
     pub(super) fn patch_status(&mut self, name: &str, version: Option<&str>, fields: &Value, now: Timestamp) {
-        let is_meant = |one: &VipPlacement| {
+        let is_meant = |one: &VipAddress| {
             one.name_any() == name
                 && version.is_none_or(|version| one.resource_version().as_deref() == Some(version))
         };
@@ -178,12 +178,12 @@ impl Api {
     /// Changes a VipAddress, which disappears once it is deleted and has no finalizer.
     fn update(
         &mut self,
-        is_meant: impl Fn(&VipPlacement) -> bool,
+        is_meant: impl Fn(&VipAddress) -> bool,
         now: Timestamp,
-        change: impl FnOnce(&mut VipPlacement),
+        change: impl FnOnce(&mut VipAddress),
     ) {
         let Some(index) = self.objects.addresses.iter().position(|one| is_meant(one)) else { return };
-        let mut placement = VipPlacement::clone(&self.objects.addresses[index]);
+        let mut placement = VipAddress::clone(&self.objects.addresses[index]);
         change(&mut placement);
         if placement != *self.objects.addresses[index] {
             self.objects.addresses.remove(index);
@@ -191,9 +191,9 @@ impl Api {
         }
     }
 
-    fn store(&mut self, mut placement: VipPlacement, now: Timestamp) {
+    fn store(&mut self, mut placement: VipAddress, now: Timestamp) {
         self.version += 1;
-        placement.address.metadata.resource_version = Some(self.version.to_string());
+        placement.metadata.resource_version = Some(self.version.to_string());
         let placement = Arc::new(placement);
         if placement.metadata.deletion_timestamp.is_some() && placement.finalizers().is_empty() {
             self.changes.push(Watched::Address(Change::Delete(placement)));
@@ -220,7 +220,7 @@ impl Api {
         }
         self.objects.leases = self.heard.facts();
         let inputs = Inputs::read(&self.objects, names::DEFAULT_MANAGER, now);
-        let plan = decide_vips(&inputs, &self.memory.take().unwrap_or_else(|| Memory::recall(&inputs)));
+        let plan = vip::decide(&inputs, &self.memory.take().unwrap_or_else(|| Memory::recall(&inputs)));
         self.due = plan.decision.wake.into_iter().chain([now + RESYNC]).min().unwrap().max(now + DEBOUNCE);
         let before = self.objects.addresses.clone();
         plan.decision.actions.iter().for_each(|action| self.execute(action, now));
@@ -240,21 +240,19 @@ impl Api {
     fn execute(&mut self, action: &Action, now: Timestamp) {
         let has_uid = |uid: &String| {
             let uid = uid.clone();
-            move |one: &VipPlacement| one.metadata.uid.as_ref() == Some(&uid)
+            move |one: &VipAddress| one.metadata.uid.as_ref() == Some(&uid)
         };
         match action {
             Action::Delete { name, uid, finalizers, next, .. } => {
                 next.iter().for_each(|next| self.patch_status(name, None, &json!({"nextNode": next}), now));
                 self.update(has_uid(uid), now, |one| {
-                    let metadata = &mut one.address.metadata;
+                    let metadata = &mut one.metadata;
                     metadata.finalizers = finalizers.clone().or(metadata.finalizers.take());
                     metadata.deletion_timestamp = Some(Time(now));
                 });
             }
             Action::Release { uid, finalizers, .. } => {
-                self.update(has_uid(uid), now, |one| {
-                    one.address.metadata.finalizers = Some(finalizers.clone())
-                });
+                self.update(has_uid(uid), now, |one| one.metadata.finalizers = Some(finalizers.clone()));
             }
             Action::Create { address, note } => {
                 assert!(
@@ -265,7 +263,7 @@ impl Api {
                 address.metadata.uid = Some(format!("uid-{}", self.version));
                 address.metadata.creation_timestamp = Some(Time(now));
                 self.moves.extend(note.message.contains(" moved from ").then(|| note.message.clone()));
-                self.store(VipPlacement::new(address, Vec::new()), now);
+                self.store(address, now);
             }
             Action::Map { name, endpoints, wanted, .. } => {
                 self.patch_status(name, None, &json!({"endpoints": endpoints, "wantedMove": wanted}), now);

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::jiff::Timestamp;
-use litek8s_crds::VipPlacement;
+use litek8s_crds::VipAddress;
 use litek8s_kernel::Claim;
 use litek8s_liveness::AgentReport;
 use tokio::time::Instant;
@@ -382,10 +382,10 @@ fn time(clock: SystemTime) -> Timestamp {
 }
 
 fn own_part(
-    change: &Change<std::sync::Arc<VipPlacement>>,
+    change: &Change<std::sync::Arc<VipAddress>>,
     node: &str,
 ) -> Option<Change<litek8s_crds::VipAddress>> {
-    let own = |one: &std::sync::Arc<VipPlacement>| (one.spec.node == node).then(|| one.address.clone());
+    let own = |one: &std::sync::Arc<VipAddress>| (one.spec.node == node).then(|| VipAddress::clone(one));
     match change {
         Change::Reset(all) => Some(Change::Reset(all.iter().filter_map(own).collect())),
         Change::Apply(one) => own(one).map(Change::Apply),

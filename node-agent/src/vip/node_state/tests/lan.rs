@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::jiff::Timestamp;
-use litek8s_crds::{ObservedNetwork, Takeovers, VipConfig, VipPlacement, names, vip_lifetime};
+use litek8s_crds::{Takeovers, VipAddress, VipConfig, VipNetwork, names, vip_lifetime};
 use litek8s_plan::{AddressKey, Interface, Mac, diff, mac_text};
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ pub(super) fn mac(node: u8) -> Mac {
 }
 
 /// The VipAddress of `address(host)` on a node, as it is after that node has reported it.
-pub(super) fn placement(host: u8, node: u8, successors: &[u8]) -> VipPlacement {
+pub(super) fn placement(host: u8, node: u8, successors: &[u8]) -> VipAddress {
     let number = 20_000 + u32::from(host);
     let slot = |node: &u8| {
         json!({
@@ -54,7 +54,7 @@ pub(super) fn placement(host: u8, node: u8, successors: &[u8]) -> VipPlacement {
     .unwrap()
 }
 
-pub(super) fn network() -> ObservedNetwork {
+pub(super) fn network() -> VipNetwork {
     let spec = json!({"interface": "eth1", "gatewayIP": ROUTER, "networkCIDR": "203.0.113.0/24"});
     serde_json::from_value(json!({"metadata": {"name": "home", "uid": "home"}, "spec": spec})).unwrap()
 }
@@ -248,7 +248,7 @@ impl Lan {
     }
 
     /// A cluster whose agents have listed these VipAddresses, and have had a second to add them.
-    pub(super) fn new(size: u8, placements: &[VipPlacement]) -> Self {
+    pub(super) fn new(size: u8, placements: &[VipAddress]) -> Self {
         let mut lan = Self::empty(size);
         let node = |number| {
             let status = json!({"addresses": [{"type": "InternalIP", "address": address(number)}]});
@@ -293,10 +293,10 @@ impl Lan {
     }
 
     /// The API lists these VipAddresses.
-    pub(super) fn list(&mut self, placements: &[VipPlacement]) {
+    pub(super) fn list(&mut self, placements: &[VipAddress]) {
         for node in self.nodes.iter_mut().filter(|node| !node.is_unplugged) {
             let own = placements.iter().filter(|one| one.spec.node == node.state.index.node_name());
-            let own = Some(Box::new(Change::Reset(own.map(|one| one.address.clone()).collect())));
+            let own = Some(Box::new(Change::Reset(own.cloned().collect())));
             node.receive(
                 Event::Address {
                     all: Change::Reset(placements.iter().cloned().map(Arc::new).collect()),
@@ -308,13 +308,13 @@ impl Lan {
     }
 
     /// The API reports that a VipAddress was written, or that it is gone.
-    pub(super) fn watch(&mut self, one: &VipPlacement, is_gone: bool) {
+    pub(super) fn watch(&mut self, one: &VipAddress, is_gone: bool) {
         fn change<K>(object: K, is_gone: bool) -> Change<K> {
             if is_gone { Change::Delete(object) } else { Change::Apply(object) }
         }
         for node in self.nodes.iter_mut().filter(|node| !node.is_unplugged) {
             let is_own = one.spec.node == node.state.index.node_name();
-            let own = is_own.then(|| Box::new(change(one.address.clone(), is_gone)));
+            let own = is_own.then(|| Box::new(change(one.clone(), is_gone)));
             node.receive(Event::Address { all: change(Arc::new(one.clone()), is_gone), own }, self.now);
         }
     }

@@ -95,7 +95,7 @@ fn a_network_is_for_the_namespaces_it_selects() {
         match_labels: [("vips".to_owned(), "public".to_owned())].into(),
         match_expressions: Vec::new(),
     };
-    inputs.networks[0].spec.base.namespace_selector = Some(selector);
+    inputs.networks[0].spec.namespace_selector = Some(selector);
     let mut allowed = service("web", &["203.0.113.10"], &[("b", 1)]);
     (allowed.key.namespace, allowed.uid, allowed.created) = ("shop".into(), "uid-shop".into(), at(900));
     inputs.services.push(allowed);

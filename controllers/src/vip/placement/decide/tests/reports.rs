@@ -37,7 +37,7 @@ fn the_reason_of_a_placement_outlasts_restarts_and_a_new_vipaddress() {
                  share 1.00 of 1 (1 of 1 endpoints)";
     assert_eq!(explained(&mut inputs), moved);
     assert_eq!(explained(&mut inputs), moved, "after a restart");
-    inputs.networks[0].spec.base.gateway_ip = "203.0.113.2".into();
+    inputs.networks[0].spec.gateway_ip = "203.0.113.2".into();
     assert_eq!(explained(&mut inputs), moved, "after the VipAddress was made anew");
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
-use litek8s_crds::VipPlacement;
+use litek8s_crds::VipAddress;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -15,7 +15,6 @@ use crate::vip::fixture::{self, at};
 use crate::vip::inputs::{Inputs, Objects};
 use crate::vip::placement::decision::{Action, Plan};
 use crate::vip::placement::memory::Memory;
-use crate::vip::released;
 use crate::vip::writes::status;
 
 const KEY: &str = "metallb.io/allow-shared-ip";
@@ -103,12 +102,6 @@ impl World {
     fn step(&mut self) -> bool {
         let (now, objects) = (at(1_000), &mut self.objects);
         let Plan { decision, sharers, .. } = plan(&Inputs::read(objects, "us", now), &self.memory);
-        let (facts, details) = (released::vip_facts(objects, "us", now), released::Details::of(objects, now));
-        assert_eq!(
-            released::decide_with(&facts, &details, &self.memory),
-            decision,
-            "the released types lose nothing"
-        );
         assert!(!decision.to_string().contains("secret"), "{decision}");
         for action in &decision.actions {
             if let Action::Delete { uid, .. } = action {
@@ -123,7 +116,7 @@ impl World {
                 objects.addresses.push(read(made));
             } else if let Action::Map { uid, endpoints, .. } = action {
                 let found = objects.addresses.iter_mut().find(|one| one.metadata.uid.as_ref() == Some(uid));
-                let status = Arc::make_mut(found.unwrap()).address.status.as_mut();
+                let status = Arc::make_mut(found.unwrap()).status.as_mut();
                 status.unwrap().endpoints.clone_from(endpoints);
             }
         }
@@ -138,9 +131,8 @@ impl World {
             }
         }
         for network in &mut self.objects.networks {
-            let link = self.objects.links.entry(network.name_any()).or_default();
-            link.allocations = decision.memory.allocations.status(&network.name_any());
-            Arc::make_mut(network).status.get_or_insert_default();
+            let allocations = decision.memory.allocations.status(&network.name_any());
+            Arc::make_mut(network).status.get_or_insert_default().allocations = allocations;
         }
         self.memory = decision.memory;
         has_changed
@@ -154,7 +146,7 @@ impl World {
                 crate::vip::inputs::request::ingress(service).map(|(ip, _)| ip.to_string()).collect();
             format!("{}={}", service.name_any(), ips.join(",").replace("203.0.113", ""))
         });
-        let place = |one: &Arc<VipPlacement>| format!("{}@{}", one.name_any(), one.spec.node);
+        let place = |one: &Arc<VipAddress>| format!("{}@{}", one.name_any(), one.spec.node);
         services.chain(self.objects.addresses.iter().map(place)).collect::<Vec<_>>().join(" ")
     }
 
@@ -257,7 +249,7 @@ fn an_address_passes_to_another_namespace_while_its_vipaddress_cannot_be_made() 
     world.add("web", json!({KEY: "secret", IPS: "203.0.113.10,203.0.113.11"}), port(81), &["a"]);
     assert_eq!(world.settle(), "stranger=.10 web=.10,.11 stranger-1@c web-1@a");
     // A terminating namespace loses its VipAddress first, and takes no new one.
-    let metadata = &mut Arc::make_mut(&mut world.objects.addresses[0]).address.metadata;
+    let metadata = &mut Arc::make_mut(&mut world.objects.addresses[0]).metadata;
     metadata.deletion_timestamp = serde_json::from_value(json!(at(999).to_string())).unwrap();
     assert!(world.step());
     assert_eq!(world.objects.addresses.pop().unwrap().name_any(), "stranger-1");

@@ -34,7 +34,7 @@ fn partly_connected() -> impl Strategy<Value = Inputs> {
                 for (node, _) in inputs.nodes.iter_mut().zip(reaches).filter(|(_, reaches)| **reaches) {
                     node.labels.extend(match_labels.clone());
                 }
-                network.spec.base.node_selector =
+                network.spec.node_selector =
                     Some(litek8s_crds::Selector { match_labels, match_expressions: Vec::new() });
                 inputs.networks.push(network);
             }

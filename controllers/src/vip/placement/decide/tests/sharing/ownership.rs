@@ -123,7 +123,7 @@ fn a_pool_is_the_limit_but_addresses_in_use_stay() {
     world.assert_reports("thief", "OutsidePool");
     world.create("named", json!({IPS: "203.0.113.103"}), 80);
     world.create("pooled", json!({}), 80);
-    Arc::make_mut(&mut world.objects.networks[0]).spec.base.pool = vec!["203.0.113.101".into()];
+    Arc::make_mut(&mut world.objects.networks[0]).spec.pool = vec!["203.0.113.101".into()];
     assert_eq!(world.addresses(), "thief= named=.103 pooled=.100");
 
     world.delete("named").delete("pooled").settle();
@@ -138,7 +138,7 @@ fn an_upgrade_takes_no_address_from_a_service_even_without_endpoints() {
     world.create("running", json!({IPS: "203.0.113.10"}), 80);
     world.add("stopped", json!({IPS: "203.0.113.11"}), port(80), &[]).settle();
     // Release 0.4.0 has no limit, and records no allocations.
-    world.objects.links.clear();
+    Arc::make_mut(&mut world.objects.networks[0]).status.as_mut().unwrap().allocations = None;
     Arc::make_mut(&mut world.objects.networks[0]).spec.pool_only = None;
     assert_eq!(world.create("new", json!({IPS: "203.0.113.12"}), 80), "running=.10 stopped= new=");
     world.delete("stopped").objects.slices.retain(|slice| slice.name_any() != "stopped");
