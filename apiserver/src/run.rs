@@ -64,21 +64,13 @@ use crate::metrics::ApiMetrics;
 use crate::node_stats::Summaries;
 use crate::options::{ControllerOptions, HardeningOptions, OidcOptions, Options, settings};
 use crate::response::Response;
-use crate::server::{self, Drain, server_config_trusting};
+use crate::server::{self, Drain, server_config};
 use crate::servers::{self, Schedule};
 use crate::service_account::{ISSUER, open_issuer};
 use identities::Identities;
 use member::Member;
 use startup::Startup;
 use upkeep::Upkeep;
-
-/// Runs a server until `shutdown`, without further tasks on the leader.
-pub async fn run(options: Options, shutdown: CancellationToken) -> anyhow::Result<()> {
-    match shutdown.run_until_cancelled(Server::open(options)).await {
-        Some(server) => server?.run(None, shutdown).await,
-        None => Ok(()),
-    }
-}
 
 /// A server whose listeners are open, but which does not answer yet.
 pub struct Server {
@@ -105,23 +97,6 @@ impl Server {
     /// [`ServerBuilder::open`] with the defaults.
     pub async fn open(options: Options) -> anyhow::Result<Self> {
         Self::builder(options).open().await
-    }
-
-    /// Like `open`, with other than the default settings of the built-in controllers.
-    pub fn open_with(
-        options: Options,
-        controllers: ControllerOptions,
-    ) -> BoxFuture<'static, anyhow::Result<Self>> {
-        Self::builder(options).controllers(controllers).open()
-    }
-
-    /// Like `open`, but also listens on the `inherited` sockets, which their owner can keep open from one server to the
-    /// next.
-    pub fn open_on(
-        options: Options,
-        inherited: Vec<TcpListener>,
-    ) -> BoxFuture<'static, anyhow::Result<Self>> {
-        Self::builder(options).listeners(inherited).open()
     }
 
     async fn recover(
@@ -183,7 +158,7 @@ impl Server {
         let authority = trust.authority().clone();
         let (server, _) = identities.server(std::time::SystemTime::now())?;
         let serving = Arc::new(ServingCertificate::new(&server)?);
-        let tls = Arc::new(server_config_trusting(pki.roots.clone(), serving.clone())?);
+        let tls = Arc::new(server_config(pki.roots.clone(), serving.clone())?);
         identities.write_kubeconfig(std::time::SystemTime::now())?;
         identities.kubeconfig_access.warn_if_unreachable(&options.kubeconfig());
         let (peer, _) = identities.peer(std::time::SystemTime::now())?;

@@ -25,8 +25,7 @@ use tokio_util::task::TaskTracker;
 pub(crate) use budget::Account;
 pub use litek8s_daemon::socket::bind;
 pub use litek8s_daemon::tls::{ServingCertificate, TlsError};
-pub use tls::server_config;
-pub(crate) use tls::server_config_trusting;
+pub(crate) use tls::server_config;
 
 use crate::authentication::PeerCertificate;
 use crate::response::Response;

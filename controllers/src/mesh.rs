@@ -1,7 +1,7 @@
 //! The mesh controller: decides for each pair of nodes whether traffic goes directly or over relays, and gives nodes
 //! their pod networks and MeshPeers their addresses.
 //!
-//! [`decide_by_cost`] is pure and sees nothing but Nodes, so every process comes to the same routes from the same objects.
+//! [`decide`] is pure and sees nothing but Nodes, so every process comes to the same routes from the same objects.
 
 mod facts;
 
@@ -20,7 +20,7 @@ mod metrics;
 
 pub use conflict::Conflict;
 pub(crate) use control::MeshController;
-pub use decide::{Decision, decide, decide_by_cost};
+pub use decide::{Decision, decide};
 pub use facts::{NodeFact, PathReports};
 pub use gather::facts;
 pub(crate) use metrics::MeshMetrics;

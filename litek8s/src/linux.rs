@@ -116,7 +116,7 @@ pub(crate) async fn run(command: Command, shutdown: CancellationToken) -> anyhow
             let readiness = Readiness::new("the witness is starting");
             let reported = readiness.clone();
             drop(tokio::spawn(litek8s_install::report_readiness(move || reported.result())));
-            litek8s_cluster::witness::run_with_readiness(options, readiness, shutdown).await
+            litek8s_cluster::witness::run(options, readiness, shutdown).await
         }
         Command::Controllers { options, policy, release: Some(release), .. } => {
             litek8s_controllers::uninstall(options, policy, release, shutdown).await

@@ -107,23 +107,9 @@ fn read_health(lease: &[u8]) -> Option<Health> {
     (health["at"] == lease["spec"]["renewTime"]).then(|| serde_json::from_value(health).ok())?
 }
 
-/// The command that creates or renews the Lease of a server.
-pub fn renewal(found: Option<&Arc<Object>>, server: &Server, now: Timestamp) -> Command {
-    reporting_renewal(found, server, &[], now)
-}
-
-/// A [`renewal`] that also publishes what the server observes of the API's VIPs.
-pub fn reporting_renewal(
-    found: Option<&Arc<Object>>,
-    server: &Server,
-    api_vips: &[Report],
-    now: Timestamp,
-) -> Command {
-    renewal_with_health(found, server, api_vips, &Health::default(), now)
-}
-
-/// A [`reporting_renewal`] that also publishes the server's health.
-pub fn renewal_with_health(
+/// The command that creates or renews the Lease of a server. It publishes the server's health, and what the server
+/// observes of the API's VIPs.
+pub fn renewal(
     found: Option<&Arc<Object>>,
     server: &Server,
     api_vips: &[Report],

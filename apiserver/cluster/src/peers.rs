@@ -227,11 +227,6 @@ impl Peers {
         Ok(message::decode(&within(self.timeout(member, 1, REPORT_TIMEOUT), answer).await?))
     }
 
-    /// Whether this member can dial another outside the mesh; `None` without a link to it.
-    pub fn dials(&self, member: u64) -> Option<bool> {
-        self.current(member).ok().map(|current| current.path == Path::Direct && current.dialled.is_some())
-    }
-
     /// Whether a member that is up cannot dial this one; `None` if those that are down leave that open.
     pub fn is_behind_nat(&self) -> Option<bool> {
         let remotes = lock(&self.remotes);

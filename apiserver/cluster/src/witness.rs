@@ -75,19 +75,11 @@ pub struct Options {
     pub metrics_listen: Option<SocketAddr>,
 }
 
-/// Runs the witness until `shutdown`.
+/// Runs the witness until `shutdown`. `ready` tells whether it is a voter and in contact with a leader.
 ///
 /// # Errors
 /// If the flags or the data directory are unusable, or the cluster does not accept the witness.
-pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-    run_with_readiness(options, Readiness::new("the witness is starting"), shutdown)
-}
-
-/// Like [`run`]. `ready` tells whether the witness is a voter and in contact with a leader.
-///
-/// # Errors
-/// As for [`run`].
-pub fn run_with_readiness(
+pub fn run(
     options: Options,
     ready: Readiness,
     shutdown: CancellationToken,

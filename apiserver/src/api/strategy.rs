@@ -19,8 +19,8 @@ use crate::response::Failure;
 
 /// What a strategy can use while it prepares or validates an object.
 pub struct WriteContext<'a> {
-    /// The whole server, for the strategies of programs that embed it. Built-in strategies use the methods instead.
-    pub api: &'a Arc<Api>,
+    /// Strategies reach the server only through the methods of this context.
+    pub(crate) api: &'a Arc<Api>,
     /// The state the write is based on.
     pub view: &'a View,
     /// The resource that is written.
@@ -41,7 +41,7 @@ pub struct WriteContext<'a> {
     pub dry_run: bool,
 }
 
-#[expect(clippy::disallowed_fields, reason = "these methods are what built-in strategies may use of it")]
+#[expect(clippy::disallowed_fields, reason = "these methods are what strategies may use of it")]
 impl WriteContext<'_> {
     /// Decides what the user may do.
     pub(crate) fn authorizer(&self) -> &Authorizer {

@@ -2,20 +2,11 @@
 
 use std::sync::Arc;
 
-use litek8s_daemon::pki::Authority;
 use litek8s_daemon::tls::{Roots, ServingCertificate, TlsError};
 use rustls::ServerConfig;
 
-/// TLS 1.2 and 1.3, with HTTP/2 and HTTP/1.1. Client certificates are optional, but must be signed by the CA.
-pub fn server_config(
-    authority: &Authority,
-    serving: Arc<ServingCertificate>,
-) -> Result<ServerConfig, TlsError> {
-    server_config_trusting(Arc::new(Roots::new(&[authority.der().to_vec()])?), serving)
-}
-
-/// Like [`server_config`], with CAs that can change.
-pub(crate) fn server_config_trusting(
+/// TLS 1.2 and 1.3, with HTTP/2 and HTTP/1.1. Client certificates are optional, but must be signed by one of `roots`.
+pub(crate) fn server_config(
     roots: Arc<Roots>,
     serving: Arc<ServingCertificate>,
 ) -> Result<ServerConfig, TlsError> {

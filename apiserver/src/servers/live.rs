@@ -126,7 +126,7 @@ pub(super) async fn renew(api: &Api) -> Result<(), ProposeError> {
     let view = api.replica.view();
     let api_vips = api.servers.api_vips().borrow().clone();
     let found = view.get(&lease::key(&own.name));
-    let command = lease::renewal_with_health(found, own, &api_vips, &own_health(api), api.clock.now());
+    let command = lease::renewal(found, own, &api_vips, &own_health(api), api.clock.now());
     if let Outcome::Rejected(rejection) = api.replica.propose(command, None).await? {
         tracing::debug!(%rejection, "the server's Lease was changed by somebody else");
     }

@@ -31,7 +31,7 @@ struct Flags {
 
 impl Flags {
     async fn open(self) -> anyhow::Result<Server> {
-        Server::open_with(self.options, self.controllers).await
+        Server::builder(self.options).controllers(self.controllers).open().await
     }
 }
 
@@ -143,7 +143,12 @@ impl Running {
         inherited.set_nonblocking(true).unwrap();
         let inherited = vec![tokio::net::TcpListener::from_std(inherited).unwrap()];
         let options = Self::options(&directory, directory.listen.address, &[]);
-        Self::ready(directory, Server::open_on(options.options, inherited).await.unwrap(), None).await
+        Self::ready(
+            directory,
+            Server::builder(options.options).listeners(inherited).open().await.unwrap(),
+            None,
+        )
+        .await
     }
 
     async fn start_in(

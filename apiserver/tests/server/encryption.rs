@@ -7,6 +7,7 @@ use clap::Parser;
 use http::{Method, StatusCode};
 use litek8s_apiserver::servers::encryption::command::SecretsEncrypt;
 use litek8s_apiserver::servers::witness;
+use litek8s_daemon::serve::Readiness;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -115,7 +116,8 @@ async fn an_old_cluster_encrypts_by_itself_and_a_rotation_leaves_nothing_behind(
         "witness --listen 127.0.0.1:0 --node-name w --server {url} --token-file {token} --data-dir {}",
         directories[2].display()
     );
-    let witness = tokio::spawn(witness::run(WitnessFlags::parse_from(line.split(' ')).options, stop.clone()));
+    let options = WitnessFlags::parse_from(line.split(' ')).options;
+    let witness = tokio::spawn(witness::run(options, Readiness::new("starting"), stop.clone()));
     let admin = one.admin(false).await;
     admin.until_text("/v1-litek8s/servers/:members", |text| text.contains(r#""role":"witness""#)).await;
     for name in ["kept", "deleted"] {

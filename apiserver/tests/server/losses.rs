@@ -8,6 +8,7 @@ use litek8s_apiserver::servers::recover::{Recover, recover};
 use litek8s_apiserver::servers::{snapshot, witness};
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{Authority, Leaf, Usage, inspect};
+use litek8s_daemon::serve::Readiness;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -202,7 +203,7 @@ pub(crate) struct Witness {
 impl Witness {
     pub(crate) fn start(options: witness::Options) -> Self {
         let stop = CancellationToken::new();
-        Self { task: tokio::spawn(witness::run(options, stop.clone())), stop }
+        Self { task: tokio::spawn(witness::run(options, Readiness::new("starting"), stop.clone())), stop }
     }
 
     pub(crate) async fn stop(self) {
@@ -227,7 +228,8 @@ async fn two_servers_and_a_witness_lose_one_and_go_on() {
         heartbeat: Heartbeat::default(),
         metrics_listen: None,
     };
-    let refused = witness::run(bare.clone(), CancellationToken::new()).await.unwrap_err();
+    let refused =
+        witness::run(bare.clone(), Readiness::new("starting"), CancellationToken::new()).await.unwrap_err();
     assert!(format!("{refused:#}").contains("--server and --token-file"), "{refused:#}");
     let joining = witness::Options {
         server: Some(one.url().parse().unwrap()),

@@ -6,7 +6,7 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use anyhow::ensure;
-use litek8s_controllers::mesh::{Decision, NodeFact, decide};
+use litek8s_controllers::mesh::{Decision, NodeFact, PathReports, decide};
 use litek8s_crds::{PathState, PeerReport, PeerReports, Routes};
 
 use crate::latency::Latencies;
@@ -30,13 +30,13 @@ pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
         "{NODES} nodes, {RELAYS} of them relays, {HARD} behind routers that open no way to each other: computed, not run."
     ));
     let mut nodes: Vec<NodeFact> = (0..NODES).map(|place| node(place, NODES)).collect();
-    let decision = decide(&nodes);
+    let decision = decide(&nodes, &PathReports::new());
     ensure!(decision.pairs.relayed == HARD * (HARD - 1) / 2, "{:?}", decision.pairs);
     write(&mut nodes, &decision);
     let mut took = Latencies::default();
     for _ in 0..RUNS {
         let begin = Instant::now();
-        black_box(decide(black_box(&nodes)));
+        black_box(decide(black_box(&nodes), &PathReports::new()));
         took.record(begin.elapsed());
     }
     let said = |each: &dyn Fn(&NodeFact) -> usize| nodes.iter().map(each).collect::<Vec<usize>>();
@@ -60,7 +60,7 @@ pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
         said.insert(gone.clone(), broken());
         node.reports = PeerReports::new(said);
     }
-    let after = decide(&nodes);
+    let after = decide(&nodes, &PathReports::new());
     // A watch sends the whole Node for each write: one by its agent, and one by the controller.
     let (mut writes, mut bytes) = (0.0, 0);
     for node in &nodes {

@@ -100,14 +100,6 @@ fn relative_flag<'a>(program: &'a Program, role: Role, given: &Flags) -> anyhow:
     }))
 }
 
-/// The words of the `ExecStart` in the text of a unit.
-///
-/// # Errors
-/// When it has none, or one whose words only systemd knows.
-pub fn exec_start(unit: &str) -> anyhow::Result<Vec<String>> {
-    syntax::split(&setting(unit, "ExecStart").context("it has no ExecStart")?)
-}
-
 /// The last value of a setting.
 fn setting(text: &str, key: &str) -> Option<String> {
     syntax::directives(text).into_iter().rfind(|directive| directive.key == key).map(|found| found.value)

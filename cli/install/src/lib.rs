@@ -29,7 +29,6 @@ mod testing;
 mod uninstall;
 mod unit;
 
-pub use installed::exec_start;
 pub use notify::report_readiness;
 pub use options::{Install, Uninstall};
 pub use plan::{EMPTY_CONFIG, NEW_NODE_FLAGS, NEW_SERVER_FLAGS};

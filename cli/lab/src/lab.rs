@@ -134,15 +134,7 @@ impl Lab {
     /// # Errors
     /// As `dev up`.
     pub fn up(options: LabOptions) -> LocalBoxFuture<'static, Result<Self>> {
-        Self::up_with_runtime(options, Runtime::None)
-    }
-
-    /// Starts a cluster like `dev up --runtime RUNTIME`.
-    ///
-    /// # Errors
-    /// As `dev up`.
-    pub fn up_with_runtime(options: LabOptions, runtime: Runtime) -> LocalBoxFuture<'static, Result<Self>> {
-        Self::builder(options).runtime(runtime).up()
+        Self::builder(options).runtime(Runtime::None).up()
     }
 
     async fn bring_up(builder: LabBuilder) -> Result<Self> {

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use litek8s_client::Selector;
 use litek8s_crds::MeshPeer;
 
-use super::decide::decide_by_cost;
+use super::decide::decide;
 use super::execute::Executor;
 use super::metrics::MeshMetrics;
 use super::pod_cidrs::{Allocator, PodNetworks};
@@ -62,7 +62,7 @@ impl Controller for MeshController {
         let peers = self.peers.all();
         let reserved = peers::reserved(&peers, &nodes);
         let (allocation, decision) =
-            (self.allocator.allocate(&nodes, &self.pod_networks, &reserved), decide_by_cost(&facts, &paths));
+            (self.allocator.allocate(&nodes, &self.pod_networks, &reserved), decide(&facts, &paths));
         self.metrics.decided(&decision, allocation.lacking, started.elapsed());
         let mut failed =
             self.executor.execute(&allocation.networks, &decision, &nodes, Timestamp::now()).await;

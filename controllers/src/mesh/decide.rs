@@ -43,17 +43,12 @@ enum Way {
     Unreachable,
 }
 
-/// Like [`decide_by_cost`], for nodes that report no costs: all relays count as equally good.
-pub fn decide(nodes: &[NodeFact]) -> Decision {
-    decide_by_cost(nodes, &PathReports::new())
-}
-
 /// Returns each node's route to every other node.
 ///
 /// A pair is direct if both ends report that their direct path works. Otherwise it is relayed, provided that there is a
 /// relay which both ends reach; this includes new pairs, whose direct path is not proven yet. There is no hysteresis
 /// here: agents report a state only once it has settled.
-pub fn decide_by_cost(nodes: &[NodeFact], paths: &PathReports) -> Decision {
+pub fn decide(nodes: &[NodeFact], paths: &PathReports) -> Decision {
     let conflicts = conflicts(nodes);
     let inside = |place: usize| nodes[place].key.is_some() && !conflicts.contains_key(&place);
     let links = Links::new(nodes, paths, inside);

@@ -1,6 +1,6 @@
 //! The `domainNames` of a ClusterNetworkPolicy.
 //!
-//! The released structs cannot gain a field. So a name travels, with a prefix, in a list of texts that they have:
+//! A name travels, with a prefix, in a list of texts that release 0.4.0 reads too:
 //! [`ClusterPeer::networks`](super::ClusterPeer) in a policy, and [`Members::pods`](super::Members) on the way to a
 //! node. An earlier agent finds no pod with such a UID, so for it the rule matches nothing.
 

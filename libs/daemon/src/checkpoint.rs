@@ -55,12 +55,6 @@ impl Checkpoint {
         }
     }
 
-    /// [`expiring_after`](Self::expiring_after) three days.
-    #[must_use]
-    pub fn expiring(self) -> Self {
-        self.expiring_after(Some(expiry::MAX_DOWNTIME))
-    }
-
     /// Makes [`load`](Self::load) fail after the machine was off for longer than this. That is for state that permits
     /// something, which the cluster may have forbidden since. [`run`](Self::run) renews a file that is in use.
     #[must_use]

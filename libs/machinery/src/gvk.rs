@@ -92,45 +92,6 @@ impl fmt::Display for GroupVersionKind {
     }
 }
 
-/// A resource in a group and version, as the path of a URL gives it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GroupVersionResource {
-    /// The group, `""` for the core group.
-    pub group: Arc<str>,
-    /// The version.
-    pub version: Arc<str>,
-    /// The plural resource name, as in `pods`.
-    pub resource: Arc<str>,
-}
-
-impl GroupVersionResource {
-    /// A resource from its parts.
-    pub fn new(
-        group: impl Into<Arc<str>>,
-        version: impl Into<Arc<str>>,
-        resource: impl Into<Arc<str>>,
-    ) -> Self {
-        Self { group: group.into(), version: version.into(), resource: resource.into() }
-    }
-
-    /// The group and version alone.
-    pub fn group_version(&self) -> GroupVersion {
-        GroupVersion { group: self.group.clone(), version: self.version.clone() }
-    }
-
-    /// The group and resource alone.
-    pub fn group_resource(&self) -> GroupResource {
-        GroupResource { group: self.group.clone(), resource: self.resource.clone() }
-    }
-}
-
-impl fmt::Display for GroupVersionResource {
-    /// As Go prints it: `apps/v1, Resource=deployments`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}, Resource={}", self.group, self.version, self.resource)
-    }
-}
-
 /// A resource without its version; prints as `pods` or `deployments.apps`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupResource {

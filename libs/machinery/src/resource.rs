@@ -7,7 +7,7 @@ mod kinds;
 
 use std::sync::{Arc, OnceLock};
 
-use crate::gvk::{GroupKind, GroupResource, GroupVersion, GroupVersionKind, GroupVersionResource};
+use crate::gvk::{GroupKind, GroupResource, GroupVersion, GroupVersionKind};
 use crate::jsonpath::JsonPath;
 use crate::schema::SchemaRef;
 
@@ -167,11 +167,6 @@ impl Resource {
     /// Group, version and kind.
     pub fn gvk(&self) -> GroupVersionKind {
         GroupVersionKind::new(self.group.clone(), self.version.clone(), self.kind.clone())
-    }
-
-    /// Group, version and plural name.
-    pub fn gvr(&self) -> GroupVersionResource {
-        GroupVersionResource::new(self.group.clone(), self.version.clone(), self.plural.clone())
     }
 
     /// Group and version.

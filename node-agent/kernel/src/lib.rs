@@ -75,7 +75,7 @@ pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
     ArpFilter, BaseChain, BridgeExemption, CLAMP_MSS_CHAIN, CachedTable, Counters, FrameForwarder,
     LOG_CHAIN_PREFIX, ManagedTable, ONLY_SYN_CHAIN, PodPort, PodTables, PortGuard, TableWatch, TableWriter,
-    base_chains, map_host_ports, masquerade_pods,
+    base_chains,
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;

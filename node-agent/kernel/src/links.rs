@@ -146,19 +146,6 @@ impl Links {
         self.set(message, || format!("link set {port} master {bridge} up")).await
     }
 
-    /// Enables hairpin mode on a bridge port, so that the bridge may send a packet back out of the port it came from. A
-    /// pod that connects to a Service needs that when it is itself the chosen endpoint.
-    ///
-    /// # Errors
-    /// When the link is not a port of a bridge.
-    pub async fn set_hairpin(&self, port: &str) -> Result<(), KernelError> {
-        let mut message = LinkMessage::default();
-        message.header.index = self.get(port).await?.index;
-        message.attributes.push(hairpin_mode());
-        let what = || format!("link set {port} type bridge_slave hairpin on");
-        self.rtnl.change(RouteNetlinkMessage::NewLink(message), 0, what).await
-    }
-
     /// Sets a link up.
     ///
     /// # Errors
@@ -211,13 +198,6 @@ impl Links {
 
     /// Like [`Links::add_address`], but without the prefix route (`IFA_F_NOPREFIXROUTE`): no other address of the
     /// network counts as on-link.
-    ///
-    /// # Errors
-    /// When the address exists already, or the link does not.
-    pub async fn add_address_without_route(&self, name: &str, address: IpNet) -> Result<(), KernelError> {
-        self.add_unrouted_address(&self.get(name).await?, address).await
-    }
-
     pub(crate) async fn add_unrouted_address(&self, link: &Link, address: IpNet) -> Result<(), KernelError> {
         let mut message = address_message(link.index, address);
         message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Flags(_)));

@@ -29,7 +29,7 @@ pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN};
 pub use forwarder::{BridgeExemption, FrameForwarder};
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use managed::ManagedTable;
-pub use pods::{PodTables, map_host_ports, masquerade_pods};
+pub use pods::PodTables;
 pub use ports::{PodPort, PortGuard};
 pub use watch::TableWatch;
 pub(crate) use watch::{NFTABLES_GROUP, concerns, register};

@@ -46,7 +46,8 @@ impl Links {
         self.rtnl.change(RouteNetlinkMessage::NewLink(port.build()), NLM_F_CREATE | NLM_F_EXCL, what).await
     }
 
-    /// Sets a port of a bridge up, in hairpin mode: see [`Links::set_hairpin`].
+    /// Sets a port of a bridge up, in hairpin mode: the bridge may send a packet back out of the port it came from. A
+    /// pod that connects to a Service needs that when it is itself the chosen endpoint.
     ///
     /// # Errors
     /// When the link is gone, or is not a port of a bridge.

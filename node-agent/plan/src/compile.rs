@@ -105,11 +105,6 @@ pub fn compile(facts: &Facts) -> Plan {
     Plan::compile(facts, &Filters::default())
 }
 
-/// The released name of [`Plan::compile`].
-pub fn compile_with(facts: &Facts, filters: &Filters) -> Plan {
-    Plan::compile(facts, filters)
-}
-
 /// The network on a VIP's link, whose hosts are always among its clients.
 fn connected(facts: &Facts, vip: &Vip) -> IpNet {
     match (vip.gateway, facts.interfaces.get(&vip.interface)) {

@@ -115,7 +115,7 @@ fn table(closed: &[(IpAddr, &VipPorts)]) -> Table {
 mod tests {
     use super::*;
     use crate::compile::golden_facts;
-    use crate::{Interface, compile, compile_with};
+    use crate::{Interface, Plan, compile};
 
     /// The text of the table for one VIP, on a node that has an address of its own in the VIP's network.
     fn text(others_open: bool) -> Option<String> {
@@ -145,7 +145,7 @@ mod tests {
             unguarded_pods: ["10.42.1.3".parse().unwrap()].into(),
             ..Filters::default()
         };
-        let table = compile_with(&facts, &filters).desired.nft.unwrap();
+        let table = Plan::compile(&facts, &filters).desired.nft.unwrap();
         let rules: Vec<String> =
             table.chains["filter-forward"].rules.iter().map(ToString::to_string).collect();
         let position = |rule: &str| rules.iter().position(|found| found.ends_with(rule)).unwrap();

@@ -26,7 +26,7 @@ mod op;
 mod overlap;
 
 pub use claims::{Claims, left};
-pub use compile::{GatewayStanding, Plan, Problem, Refusal, compile, compile_with, mac_text};
+pub use compile::{GatewayStanding, Plan, Problem, Refusal, compile, mac_text};
 pub use desired::{Address, AddressKey, Desired, Hop, Route, RouteKey, Rule};
 pub use diff::{diff, parting, recheck};
 pub use facts::{Contest, Facts, IPVS_INTERFACE, Interface, Mac, Vip};

@@ -58,11 +58,6 @@ impl Tunnel {
     pub fn holder(&self, network: IpNet) -> Option<PeerKey> {
         self.peers.iter().find(|(_, peer)| peer.allowed_ips.contains(&network)).map(|(key, _)| *key)
     }
-
-    /// The endpoint address of a peer, if one lies inside this network.
-    pub fn endpoint_in(&self, network: IpNet) -> Option<IpAddr> {
-        self.peers.values().filter_map(|peer| peer.endpoint).find(|endpoint| network.contains(endpoint))
-    }
 }
 
 impl fmt::Display for PeerKey {

@@ -44,7 +44,7 @@ pub use log::{LogError, release_reserve_file, release_reserved_space};
 pub use peer::{Peer, Start, Transport, leads_home};
 pub use recover::Remains;
 pub use replica::Replica;
-pub use restore::{Summary, read, restore, restore_with, verify};
+pub use restore::{Summary, read, restore, verify};
 pub use runtime::Pause;
 pub use signal::{Listener, Signal};
 pub use snapshot::{Opened, SnapshotError, check};

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -89,26 +88,13 @@ pub fn read(open: impl Fn() -> Opened) -> Result<View, SnapshotError> {
     Ok(decode(NAME, open, Limits::default())?.store.view())
 }
 
-/// Starts a new cluster of one server in an empty directory from a snapshot. The new cluster has an id of its own, so
-/// that members of the snapshot's cluster cannot take part in it. The commands that `amend` returns are applied to the
-/// state first. Revisions continue far ahead, and all earlier ones have expired.
+/// Starts a new cluster of one server from a snapshot, in the empty directory or disk of `config`. The new cluster has
+/// an id of its own, so that members of the snapshot's cluster cannot take part in it. The commands that `amend` returns
+/// are applied to the state first. Revisions continue far ahead, and all earlier ones have expired.
 ///
 /// # Errors
 /// When the snapshot is damaged, or the directory is in use or not empty.
 pub async fn restore(
-    directory: &Path,
-    open: impl Fn() -> Opened + Send,
-    peer: Peer,
-    amend: impl FnOnce(&View) -> Vec<Command> + Send,
-) -> Result<Summary, OpenError> {
-    restore_with(Config::new(directory, peer.name.clone()), open, peer, amend).await
-}
-
-/// Like [`restore`], into the directory or disk of `config`.
-///
-/// # Errors
-/// As for [`restore`].
-pub async fn restore_with(
     config: Config,
     open: impl Fn() -> Opened + Send,
     mut peer: Peer,

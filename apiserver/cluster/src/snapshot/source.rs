@@ -108,7 +108,7 @@ impl Source {
         let peer = Peer { id: 0, name, address: String::new(), witness: false };
         let mut store = litek8s_raft::Config::new(directory, peer.name.clone());
         Encryption::open(&mut store).with_context(failed)?;
-        let made = litek8s_raft::restore_with(store, || backup.snapshot(), peer, |_| commands).await;
+        let made = litek8s_raft::restore(store, || backup.snapshot(), peer, |_| commands).await;
         let summary = made.with_context(failed)?;
         for name in SHARED {
             let text = backup.files.get(name).map(String::as_str).unwrap_or_default();

@@ -42,7 +42,8 @@ fn tls() -> (TlsAcceptor, TlsConnector) {
         life: Duration::from_secs(3600),
     };
     let identity = authority.issue(&leaf, SystemTime::now()).unwrap();
-    let server = server_config(&authority, Arc::new(ServingCertificate::new(&identity).unwrap())).unwrap();
+    let roots = Arc::new(litek8s_daemon::tls::Roots::new(&[authority.der().to_vec()]).unwrap());
+    let server = server_config(roots, Arc::new(ServingCertificate::new(&identity).unwrap())).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority.der().to_vec().into()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

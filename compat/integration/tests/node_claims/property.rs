@@ -141,7 +141,7 @@ fn plan(nodes: &[Value]) -> Desired {
     };
     let mut filters = Filters::default();
     filters.unconfirmed_nodes = unconfirmed(&nodes[0], ANNOTATION_GATEWAY_ADDRESSES);
-    let mut desired = litek8s_plan::compile_with(&facts, &filters).desired;
+    let mut desired = litek8s_plan::Plan::compile(&facts, &filters).desired;
     // That set has the writer's own address, which is reached without an egress VIP.
     desired.nft.as_mut().unwrap().sets.retain(|name, _| !name.starts_with("cluster-networks"));
     desired

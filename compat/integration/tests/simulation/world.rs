@@ -6,7 +6,7 @@ mod other_paths;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
-use litek8s_controllers::mesh::{NodeFact, decide_by_cost};
+use litek8s_controllers::mesh::{NodeFact, decide};
 use litek8s_crds::{NatClass, Routes};
 
 use crate::agent::{Act, Agent, PORT, cidr, key, name, path_reports, pod};
@@ -455,7 +455,7 @@ impl World {
             ..NodeFact::default()
         };
         let facts: Vec<NodeFact> = self.nodes.iter().enumerate().map(fact).collect();
-        let decision = decide_by_cost(&facts, &path_reports(&self.nodes));
+        let decision = decide(&facts, &path_reports(&self.nodes));
         for id in 0..self.nodes.len() {
             // The controller writes both annotations in one request, so they have the same delay.
             let delay = 5 + self.random.below(20);

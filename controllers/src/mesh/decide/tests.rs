@@ -45,7 +45,7 @@ impl Mesh {
 
     /// Decides, and writes the routes into the Nodes.
     fn settle(&mut self) -> Decision {
-        let decision = decide(&self.nodes());
+        let decision = decide(&self.nodes(), &PathReports::new());
         for (name, routes) in &decision.routes {
             self.0.get_mut(name).unwrap().2 = routes.clone();
         }
@@ -189,15 +189,15 @@ fn of_two_nodes_with_one_key_the_younger_is_left_out_until_it_has_another() {
     nodes[0].key = Some("same".to_owned());
     nodes[1].key = Some("same".to_owned());
     nodes[0].created = 9;
-    let decision = decide(&nodes);
+    let decision = decide(&nodes, &PathReports::new());
     assert_eq!(decision.conflicts, [("a".to_owned(), Conflict::Key("b".to_owned()))].into());
     assert!(!decision.routes.contains_key("a") && decision.routes["c"].to("a").is_none());
     nodes[0].key = Some("own".to_owned());
-    assert!(decide(&nodes).conflicts.is_empty());
+    assert!(decide(&nodes, &PathReports::new()).conflicts.is_empty());
     nodes[0].pod_cidrs = vec!["10.42.1.128/25".parse().unwrap()];
     nodes[2].pod_cidrs = vec!["10.42.1.0/24".parse().unwrap()];
     let found = Conflict::Network("c".to_owned(), nodes[0].pod_cidrs[0]);
-    assert_eq!(decide(&nodes).conflicts, [("a".to_owned(), found)].into());
+    assert_eq!(decide(&nodes, &PathReports::new()).conflicts, [("a".to_owned(), found)].into());
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_thousand_nodes_are_decided_within_the_target() {
     for node in &mut nodes {
         node.routes = Routes::new(BTreeMap::new(), 999);
     }
-    let (decision, took) = crate::cpu_time::measure(|| decide(&nodes));
+    let (decision, took) = crate::cpu_time::measure(|| decide(&nodes, &PathReports::new()));
     assert_eq!((decision.pairs.relayed, decision.routes.len()), (100, 1000));
     assert!(decision.routes["node-0005"].to_string().len() < 100, "only what is not direct is listed");
     // The target is 50 ms. The limit is much higher, for unoptimised builds; it catches quadratic algorithms.

@@ -10,8 +10,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::platform;
 
-/// A weekend without power is within it.
-pub(super) const MAX_DOWNTIME: Duration = Duration::from_hours(72);
 /// A time before 2020 comes from a clock that was not set.
 const MIN_VALID_TIME: Duration = Duration::from_secs(1_577_836_800);
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(3600);
@@ -45,7 +43,8 @@ mod tests {
     #[test]
     fn a_clock_that_is_not_set_shows_no_downtime() {
         let set = UNIX_EPOCH + MIN_VALID_TIME;
-        assert_eq!(downtime(set, set + MAX_DOWNTIME), Some(MAX_DOWNTIME));
+        let weekend = Duration::from_hours(72);
+        assert_eq!(downtime(set, set + weekend), Some(weekend));
         assert_eq!(downtime(set, UNIX_EPOCH), None);
         assert_eq!(downtime(UNIX_EPOCH, set), None);
     }

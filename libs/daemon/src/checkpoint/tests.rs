@@ -65,7 +65,8 @@ async fn a_failed_write_is_repeated_and_only_urgent_changes_and_shutdown_end_a_p
 async fn a_file_from_long_before_the_boot_is_expired_until_it_is_written_and_then_renewed() {
     let directory = tempfile::tempdir().unwrap();
     let lasting = Checkpoint::new(directory.path(), "state.json");
-    let checkpoint = Checkpoint::new(directory.path(), "state.json").expiring();
+    let checkpoint =
+        Checkpoint::new(directory.path(), "state.json").expiring_after(Some(Duration::from_hours(72)));
     let load_an_hour_after_backdating = async || {
         let in_2020 = std::time::UNIX_EPOCH + Duration::from_secs(1_600_000_000);
         std::fs::File::open(checkpoint.path()).unwrap().set_modified(in_2020).unwrap();

@@ -67,19 +67,3 @@ impl PodTables {
 fn converge(writer: &Mutex<TableWriter>, desired: Option<&Table>) -> Result<(), KernelError> {
     writer.lock().unwrap_or_else(PoisonError::into_inner).converge(desired).map(drop)
 }
-
-/// [`PodTables::masquerade`], for a single use.
-///
-/// # Errors
-/// When the kernel refuses the transaction.
-pub fn masquerade_pods(namespace: &Netns, networks: &[IpNet], bridge: &str) -> Result<(), KernelError> {
-    PodTables::open(namespace)?.masquerade(networks, bridge)
-}
-
-/// [`PodTables::map_host_ports`], for a single use.
-///
-/// # Errors
-/// When the kernel refuses the transaction.
-pub fn map_host_ports(namespace: &Netns, mappings: &[PortMapping], bridge: &str) -> Result<(), KernelError> {
-    PodTables::open(namespace)?.map_host_ports(namespace, mappings, bridge)
-}

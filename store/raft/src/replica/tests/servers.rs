@@ -430,11 +430,24 @@ async fn a_snapshot_becomes_a_cluster_of_its_own_elsewhere() {
     let delete =
         Command::Delete { key: dropped.clone(), precondition: litek8s_store::Precondition::default() };
     let elsewhere = Peer { name: "other".to_owned(), ..peer(9) };
-    let restored =
-        restore(directory.path(), opens(taken.clone()), elsewhere.clone(), |_| vec![delete]).await.unwrap();
+    let restored = restore(
+        Config::new(directory.path(), elsewhere.name.clone()),
+        opens(taken.clone()),
+        elsewhere.clone(),
+        |_| vec![delete],
+    )
+    .await
+    .unwrap();
     assert!(restored.revision > revision + 1_000_000_000 && restored.objects == 2, "{restored:?}");
     assert!(
-        restore(directory.path(), opens(taken), elsewhere, |_| Vec::new()).await.is_err(),
+        restore(
+            Config::new(directory.path(), elsewhere.name.clone()),
+            opens(taken),
+            elsewhere,
+            |_| Vec::new()
+        )
+        .await
+        .is_err(),
         "it is not empty any more"
     );
     let replica = Replica::open(Config::new(directory.path(), "other")).await.unwrap();
