@@ -1,15 +1,13 @@
 //! Records the Events of the controllers in this process. A repeated Event is counted, and a failed write is dropped.
 
-mod record;
-
 use std::sync::{Mutex, PoisonError};
 
-use litek8s_machinery::object::metadata;
+use k8s_openapi::api::core::v1::ObjectReference;
+use litek8s_protocol::event::{Correlator, EventType, Occurrence};
 use litek8s_store::Object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::endpoints::internal::Internal;
-use record::{Happening, Recorder};
 
 /// An Event to record.
 #[derive(Debug, Clone, Copy)]
@@ -26,10 +24,10 @@ pub(crate) struct NewEvent<'a> {
     pub(crate) message: &'a str,
 }
 
-/// Writes Events, within the limits of client-go's correlator.
+/// Stores Events directly, within the limits of the [`Correlator`].
 #[derive(Default)]
 pub(crate) struct EventWriter {
-    recorder: Mutex<Recorder>,
+    correlator: Mutex<Correlator>,
 }
 
 impl EventWriter {
@@ -37,36 +35,35 @@ impl EventWriter {
     pub(crate) async fn record(&self, internal: &Internal<'_>, about: &Object, new: NewEvent<'_>) {
         let api = internal.api;
         let Some(served) = api.registry.get("", "v1", "events") else { return };
-        let now = api.clock.now();
-        let NewEvent { component, type_, reason, message, .. } = new;
-        let happening = Happening { account: component, uid: &about.meta.uid, ty: type_, reason, message };
-        let told = self.recorder.lock().unwrap_or_else(PoisonError::into_inner).correlate(&happening, now);
-        let Some(told) = told else { return };
-        let namespace = if about.key.namespace.is_empty() { "default" } else { &*about.key.namespace };
-        let name = format!("{}.{:016x}", about.key.name, told.id);
-        let known = api.replica.view().get(&served.object_key(namespace, &name)).cloned();
-        let now = metadata::time(now);
+        let occurrence = Occurrence {
+            component: new.component.to_owned(),
+            object: ObjectReference {
+                api_version: Some(new.api_version.to_owned()),
+                kind: Some(new.kind.to_owned()),
+                namespace: (!about.key.namespace.is_empty()).then(|| about.key.namespace.to_string()),
+                name: Some(about.key.name.to_string()),
+                uid: Some(about.meta.uid.to_string()),
+                resource_version: Some(about.revision.to_string()),
+                field_path: None,
+            },
+            type_: if new.type_ == "Warning" { EventType::Warning } else { EventType::Normal },
+            reason: new.reason.to_owned(),
+            message: new.message.to_owned(),
+            time: api.clock.now(),
+        };
+        let counted = self.correlator.lock().unwrap_or_else(PoisonError::into_inner).count(&occurrence);
+        let Some(mut counted) = counted else { return };
+        let known =
+            api.replica.view().get(&served.object_key(occurrence.namespace(), &counted.name)).cloned();
         let written = match known.and_then(|object| serde_json::from_slice::<Value>(&object.json).ok()) {
             Some(mut event) => {
-                event["count"] = json!(event["count"].as_i64().unwrap_or(1) + 1);
-                event["lastTimestamp"] = json!(now);
-                event["message"] = json!(told.message);
+                // The stored count includes what earlier leaders have counted.
+                let stored = event["count"].as_i64().and_then(|count| i32::try_from(count).ok()).unwrap_or(1);
+                counted.count = counted.count.max(stored.saturating_add(1));
+                json_patch::merge(&mut event, &occurrence.repetition(&counted));
                 internal.update(&served, "", event).await
             }
-            None => {
-                let event = json!({
-                    "metadata": {"namespace": namespace, "name": name},
-                    "involvedObject": {
-                        "apiVersion": new.api_version, "kind": new.kind, "namespace": &*about.key.namespace,
-                        "name": &*about.key.name, "uid": about.meta.uid,
-                        "resourceVersion": about.revision.to_string(),
-                    },
-                    "type": type_, "reason": reason, "message": told.message, "count": 1,
-                    "firstTimestamp": now, "lastTimestamp": now,
-                    "source": {"component": component}, "reportingComponent": component,
-                });
-                internal.create(&served, event).await.map(drop)
-            }
+            None => internal.create(&served, occurrence.event(&counted, None)).await.map(drop),
         };
         if let Err(status) = written {
             tracing::debug!(message = status.message, "failed to write an event");

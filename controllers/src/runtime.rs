@@ -19,9 +19,9 @@ mod control;
 mod trigger;
 
 pub(crate) mod conditions;
-mod recorder;
 
 use jiff::{SignedDuration, Timestamp};
+use litek8s_client::Recorder;
 use litek8s_daemon::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
 
@@ -30,9 +30,13 @@ pub use conditions::Verdict;
 pub(crate) use conditions::{condition, few};
 pub(crate) use control::{Controller, Outcome, run};
 pub(crate) use pods::PodSummary;
-pub(crate) use recorder::{Recorder, Report};
 pub(crate) use trigger::{Debounce, Trigger};
 pub(crate) use watches::{Cache, Change, Watches, lock};
+
+/// Starts the recorder of a controller's Events.
+pub(crate) fn recorder(watches: &Watches) -> Recorder {
+    Recorder::start(watches.client(), "netwrangler-controller")
+}
 
 /// The API's error message, without the rest of its Status object.
 pub(crate) fn brief(error: &kube::Error) -> String {

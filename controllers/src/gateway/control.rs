@@ -12,7 +12,7 @@ use super::failover::Failover;
 use super::inputs::Inputs;
 use super::metrics::GatewayMetrics;
 use crate::options::Settings;
-use crate::runtime::{Controller, Debounce, Outcome, Recorder, Trigger, Watches};
+use crate::runtime::{self, Controller, Debounce, Outcome, Trigger, Watches};
 
 pub(crate) struct GatewayController {
     caches: Caches,
@@ -30,7 +30,7 @@ impl GatewayController {
         privileged: Option<Vec<String>>,
         metrics: GatewayMetrics,
     ) -> Self {
-        let recorder = Recorder::start(watches.client());
+        let recorder = runtime::recorder(watches);
         Self {
             caches: Caches::subscribe(watches, &settings.agent_namespace, privileged),
             executor: Executor::new(watches.client(), recorder, settings.manager.clone()),

@@ -10,13 +10,14 @@ use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
+use litek8s_client::Recorder;
 use litek8s_crds::{VipGateway, VipRoute, names};
 use serde_json::json;
 
 use super::decision::{Action, Decision};
 use super::inputs::{Inputs, Objects};
 use super::status;
-use crate::runtime::{Recorder, brief};
+use crate::runtime::brief;
 
 /// How many requests are in flight at once.
 const CONCURRENCY: usize = 16;
@@ -48,7 +49,7 @@ impl Executor {
         let mut failed = missing.len() + self.all(deleted).await.len();
         failed += self.statuses(decision, inputs, objects, now).await;
         for note in &decision.notes {
-            self.recorder.record(note.report(), now);
+            note.record(&self.recorder);
         }
         failed
     }

@@ -15,7 +15,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use kube::{Api, Client, Resource, ResourceExt};
-use litek8s_client::Selector;
+use litek8s_client::{EventType, Recorder, Selector};
 use litek8s_crds::policy::{
     CONDITION_ENFORCED, ClusterNetworkPolicy, Enforcement, NetworkPolicyStatus, NetworkPolicyStatusSpec,
     PolicyRef,
@@ -29,7 +29,7 @@ use super::inbox::{Inbox, Input, Requests};
 use super::inputs::Policies;
 use super::metrics::PolicyMetrics;
 use super::report::PolicyReport;
-use crate::runtime::{Recorder, Report, Trigger, Watches, brief, condition};
+use crate::runtime::{self, Trigger, Watches, brief, condition};
 
 /// From the first change to the round that writes it.
 const DELAY: Duration = Duration::from_millis(200);
@@ -59,7 +59,7 @@ impl Statuses {
             client: watches.client(),
             manager: manager.to_owned(),
             metrics,
-            recorder: Recorder::start(watches.client()),
+            recorder: runtime::recorder(watches),
             stored: Inbox::subscribe(watches, Selector::all(), trigger),
             requests: Requests::new(trigger, CONCURRENCY),
             dirty: BTreeSet::new(),
@@ -141,7 +141,7 @@ impl Statuses {
         let warned =
             before.filter(|(old, _)| old == uid).map(|(_, report)| report.warnings).unwrap_or_default();
         for (reason, message) in report.warnings.iter().filter(|warning| !warned.contains(warning)).cloned() {
-            self.recorder.record(Report { object: object.clone(), reason, is_warning: true, message }, now);
+            self.recorder.record(object.clone(), EventType::Warning, reason, message);
         }
         match &policy.namespace {
             Some(namespace) => self.of_namespaced(namespace, object, *generation, report, now),

@@ -17,7 +17,7 @@ use super::writes::bgp_peers::PeerStatuses;
 use super::writes::execute::{Executor, Round};
 use super::writes::metrics::{Moving, VipMetrics};
 use crate::options::Settings;
-use crate::runtime::{Controller, Debounce, Outcome, Recorder, Trigger, Watches};
+use crate::runtime::{self, Controller, Debounce, Outcome, Trigger, Watches};
 
 pub(crate) struct VipController {
     caches: Caches,
@@ -39,7 +39,7 @@ impl VipController {
         api_vips: BTreeSet<IpAddr>,
         metrics: VipMetrics,
     ) -> Self {
-        let recorder = Recorder::start(watches.client());
+        let recorder = runtime::recorder(watches);
         let caches = Caches::subscribe(watches, &settings.agent_namespace);
         Self {
             service_cidrs: ServiceCidrs::start(watches.client(), caches.trigger.clone()),

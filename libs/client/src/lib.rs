@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A [`Client`] outlives its sessions: after a server failover or a certificate renewal its watches list again, and its
-//! requests go to the new server. Controllers that have their own caches use [`transport`] and [`watcher`] alone.
+//! requests go to the new server. Controllers that have their own caches use only [`transport`], [`watcher`] and
+//! [`Recorder`].
 
 mod client;
 mod first_contact;
@@ -29,8 +30,9 @@ mod watch;
 
 pub use client::{Client, Driver};
 pub use credentials::{Credentials, accepts_certificate, erase_token_file, get_with_token};
-pub use events::{EventType, Recorder};
+pub use events::Recorder;
 pub use litek8s_daemon::backoff::Retry as Backoff;
+pub use litek8s_protocol::event::EventType;
 pub use node_status::{Condition, ConditionStatus, NodeStatusPart, NodeStatusWriter, Registration};
 pub use session::Session;
 pub use source::Source;

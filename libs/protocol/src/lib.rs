@@ -1,4 +1,4 @@
-//! What our servers, agents and commands send each other, beyond the objects of the Kubernetes API. Pure.
+//! What our servers, agents and commands send each other: Events, and what the Kubernetes API has no object for. Pure.
 //!
 //! It has the agents' additions to lists and watches ([`watch`]), the jobs of a [`backup`], the tickets between agents
 //! ([`peer`]), the annotations of [`local_path`] volumes, and what all sides must read alike when a node fails
@@ -6,6 +6,7 @@
 //! readable by the latest release.
 
 pub mod backup;
+pub mod event;
 pub mod failover;
 pub mod fence;
 pub mod local_path;

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
+use litek8s_client::Recorder;
 use litek8s_crds::other_load_balancer::IngressWrites;
 use litek8s_crds::{
     PoolProbe, VipAddress, VipConfig, VipEndpoint, VipGuard, VipNetwork, VipNetworkStatus, names,
@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use super::metrics::VipMetrics;
 use super::service_status::{self, Write};
 use super::{finalizer, status};
-use crate::runtime::{Recorder, brief};
+use crate::runtime::brief;
 use crate::vip::inputs::caches::Caches;
 use crate::vip::inputs::{Freed, Inputs, Objects};
 use crate::vip::placement::annotations::{self, Annotations};
@@ -127,7 +127,7 @@ impl Executor {
         let rest = free(rest, &Occupied::by(there));
         self.act_on(rest, round).await;
         self.statuses(decision, round).await;
-        self.note(&decision.notes, round.inputs.now);
+        self.note(&decision.notes);
         let waits = [&self.failed_actions, &self.failed_statuses].map(|writes| writes.wait(Instant::now()));
         waits.into_iter().flatten().min()
     }
@@ -153,7 +153,7 @@ impl Executor {
         }
         self.metrics.failed(done.iter().filter(|result| result.is_err()).count());
         let written: Vec<Written<'_>> = done.into_iter().flatten().collect();
-        self.note(written.iter().filter_map(Written::note), round.inputs.now);
+        self.note(written.iter().filter_map(Written::note));
         if tokio::time::timeout(CACHE_TIMEOUT, shown(round.caches, &written)).await.is_err() {
             tracing::warn!("the watch of VipAddresses lags behind the last writes, continuing");
         }
@@ -161,10 +161,10 @@ impl Executor {
     }
 
     /// Counts the notes and records them as Events.
-    fn note<'a>(&self, notes: impl IntoIterator<Item = &'a Note>, now: Timestamp) {
+    fn note<'a>(&self, notes: impl IntoIterator<Item = &'a Note>) {
         let counted = notes.into_iter().inspect(|note| self.metrics.noted(note.kind));
         for note in note::together(counted) {
-            self.recorder.record(note.report(), now);
+            note.record(&self.recorder);
         }
     }
 

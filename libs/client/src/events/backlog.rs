@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::Occurrence;
-use super::correlate::Counted;
+use litek8s_protocol::event::{Counted, Occurrence};
 
 /// With one write at a time, a node that starts many pods records events faster than a busy server answers.
 const MAX_IN_FLIGHT: usize = 16;
@@ -64,8 +63,8 @@ impl Backlog {
 mod tests {
     use k8s_openapi::api::core::v1::ObjectReference;
     use k8s_openapi::jiff::Timestamp;
+    use litek8s_protocol::event::{Correlator, EventType};
 
-    use super::super::{Correlator, EventType};
     use super::*;
 
     #[test]
@@ -74,6 +73,7 @@ mod tests {
         for pod in 0..=MAX_IN_FLIGHT {
             for reason in ["Started", "Unhealthy", "Unhealthy"] {
                 let occurrence = Box::new(Occurrence {
+                    component: String::new(),
                     object: ObjectReference { name: Some(pod.to_string()), ..ObjectReference::default() },
                     type_: EventType::Normal,
                     reason: reason.to_owned(),
