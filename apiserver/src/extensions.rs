@@ -1,5 +1,7 @@
 //! CustomResourceDefinitions: their validation, the resources that they make the server serve, and the CEL rules and
 //! conversion of their objects.
+//!
+//! Unlike in kube-apiserver, the response that creates a definition already has its status, so no client has to wait.
 
 mod condition;
 mod conversion;

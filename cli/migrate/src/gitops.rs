@@ -8,6 +8,10 @@
 //!
 //! A deployer is an object that makes a controller apply others, such as a HelmRelease. Kustomize and Helm see only
 //! copies in a temporary directory, and no plugin is run. All of it blocks.
+//!
+//! To judge its accuracy, the check was run without a network on ten public home-lab repositories that were chosen
+//! beforehand. It asked for 127 edits, of which 4 were false positives (model-labelled). Those came from an old chart
+//! that stood in for the published one. Edits that the check missed were not counted.
 
 mod application_set;
 mod argo;

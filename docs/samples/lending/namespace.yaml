@@ -1,4 +1,4 @@
-# A namespace for the user alice. docs/security/users.md explains each object.
+# A namespace for the user alice. docs/security/users.md explains how to use it.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -4,6 +4,8 @@
 //! The semantics are those of structured-merge-diff in kube-apiserver. An apply sets the fields that its configuration
 //! names, removes the fields that the same manager applied before, names no longer and nobody else owns, and conflicts
 //! where another manager owns a field with a different value.
+//!
+//! Unlike in Kubernetes 1.34, an apply may empty a map of a custom resource with `{}`, or a keyed list with `null`.
 
 mod check;
 mod compare;
