@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use litek8s_plan::nft::{Change, TABLE, Table};
+use litek8s_nft::{Change, Table};
+use litek8s_plan::nft::TABLE;
 use litek8s_plan::{AddressKey, Desired, Flow, Mac, NextHop, Observed, Op, Route, Tunnel};
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage;
@@ -37,12 +38,6 @@ pub struct Kernel {
 struct Netfilter {
     writer: TableWriter,
     table: Option<Table>,
-}
-
-impl Netfilter {
-    fn read(&mut self) -> Result<Option<Table>, KernelError> {
-        Ok(self.writer.read()?.as_ref().map(Table::lift))
-    }
 }
 
 /// The result of applying a list of ops.
@@ -79,7 +74,7 @@ impl Kernel {
         let mut observed = observe::observe(&self.netns, &self.rtnl, &self.wireguard).await?;
         observed.nft = self
             .netfilter(|netfilter| {
-                netfilter.table = netfilter.read()?;
+                netfilter.table = netfilter.writer.read()?;
                 Ok(netfilter.table.clone())
             })
             .await?;
@@ -362,16 +357,16 @@ impl Kernel {
 
     /// Commits the changes if our table is still as it was last read.
     async fn commit(&self, changes: &[Change]) -> Result<(), KernelError> {
-        let changes: Vec<_> = changes.iter().map(Change::lower).collect();
+        let changes = changes.to_vec();
         self.netfilter(move |netfilter| {
-            if netfilter.writer.is_outdated() && netfilter.read()? != netfilter.table {
+            if netfilter.writer.is_outdated() && netfilter.writer.read()? != netfilter.table {
                 return Err(KernelError::Changed);
             }
             match netfilter.writer.apply(&changes) {
                 Err(_) if netfilter.writer.is_outdated() => return Err(KernelError::Changed),
                 applied => applied?,
             }
-            netfilter.table = netfilter.read()?;
+            netfilter.table = netfilter.writer.read()?;
             Ok(())
         })
         .await

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::family::ip_flag;
-use crate::{AllowedIp, Family, PeerKey, nft};
+use crate::{AllowedIp, Family, PeerKey};
 
 /// The identity of an address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,7 +151,7 @@ pub struct Desired {
     /// The allowed IPs to add to the WireGuard interfaces of other programs, each with its peer.
     pub allowed_ips: BTreeMap<AllowedIp, PeerKey>,
     /// The nftables table; `None` when the node is to be left without a trace.
-    pub nft: Option<nft::Table>,
+    pub nft: Option<litek8s_nft::Table>,
 }
 
 impl AddressKey {

@@ -25,11 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use litek8s_crds::vip_lifetime;
+use litek8s_nft::Table;
 
 pub use flows::recheck;
 
 use crate::facts::is_host;
-use crate::nft::changes;
 use crate::{
     Address, AddressKey, Desired, FALLBACK_METRIC, Family, Flow, LIFETIME, Observed, Op, Route, RouteKey,
     Rule,
@@ -45,7 +45,7 @@ pub fn diff(desired: &Desired, observed: &Observed) -> Vec<Op> {
     if stale.gateway_displaced {
         marks::keep_destinations(kept.as_mut(), desired.nft.as_ref());
     }
-    transaction(&mut ops, changes(kept.as_ref(), observed.nft.as_ref()));
+    transaction(&mut ops, kept.as_ref(), observed.nft.as_ref());
     ops.extend(flows::of_retired(desired, observed, &stale.retired));
     make_way(&mut ops, desired, observed, &stale);
 
@@ -55,10 +55,10 @@ pub fn diff(desired: &Desired, observed: &Observed) -> Vec<Op> {
     ops.extend(new_rules(desired, observed, false).map(Op::AddRule));
     let mut there = kept;
     for next in steps::between(desired.nft.as_ref(), there.as_ref()) {
-        transaction(&mut ops, changes(Some(&next), there.as_ref()));
+        transaction(&mut ops, Some(&next), there.as_ref());
         there = Some(next);
     }
-    transaction(&mut ops, changes(desired.nft.as_ref(), there.as_ref()));
+    transaction(&mut ops, desired.nft.as_ref(), there.as_ref());
     ops.extend(announcements(&added, observed));
 
     // Addresses in the `former-vips` sets are deleted at once: while one is still present, the node would answer its
@@ -154,7 +154,8 @@ pub fn parting(observed: &Observed) -> Vec<Op> {
     observed.addresses.iter().map(|(key, address)| Op::RenewAddress(key.clone(), longer(address))).collect()
 }
 
-fn transaction(ops: &mut Vec<Op>, changes: Vec<crate::nft::Change>) {
+fn transaction(ops: &mut Vec<Op>, desired: Option<&Table>, observed: Option<&Table>) {
+    let changes = litek8s_nft::diff(desired, observed);
     if !changes.is_empty() {
         ops.push(Op::Nft(changes));
     }

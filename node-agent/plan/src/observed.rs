@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Address, AddressKey, AllowedIp, Family, Interface, PeerKey, Route, RouteKey, Rule, Tunnel, nft};
+use crate::{Address, AddressKey, AllowedIp, Family, Interface, PeerKey, Route, RouteKey, Rule, Tunnel};
 
 /// The mark and mask of the rules by which Tailscale's own packets skip its route table.
 const TAILSCALE_BYPASS: (u32, u32) = (0x8_0000, 0xff_0000);
@@ -41,7 +41,7 @@ pub struct Observed {
     /// Rules of other programs that match on the packet mark.
     pub foreign_rules: BTreeSet<ForeignRule>,
     /// Our nftables table.
-    pub nft: Option<nft::Table>,
+    pub nft: Option<litek8s_nft::Table>,
 }
 
 impl Observed {

@@ -5,10 +5,11 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_nft::Change;
 
 use crate::desired::{next_hops, route_line};
 use crate::family::ip_flag;
-use crate::nft::Change;
+use crate::nft::TABLE;
 use crate::{Address, AddressKey, AllowedIp, PROTOCOL, PeerKey, Route, RouteKey, Rule};
 
 /// Selects the conntrack entries to delete.
@@ -85,7 +86,7 @@ impl fmt::Display for Op {
             }
             Self::Nft(changes) => {
                 f.write_str("nft -f -")?;
-                changes.iter().try_for_each(|change| write!(f, "\n  {change}"))
+                changes.iter().try_for_each(|change| write!(f, "\n  {}", change.display(TABLE)))
             }
             Self::Forget(flow) => write!(f, "conntrack -D {flow}"),
             Self::AddAddress(key, address) => {

@@ -1,11 +1,10 @@
 //! nftables transactions: large ones, errors, and concurrent changes of other programs.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use litek8s_kernel::KernelError;
+use litek8s_nft::{Change, Datum, Elements, Value};
 use litek8s_plan::Op;
-use litek8s_plan::nft::{Change, Part, Value};
 
 use crate::node::{Node, golden, long_vip, vip};
 
@@ -17,12 +16,12 @@ async fn a_refused_transaction_names_the_element_and_changes_nothing() {
     let set = desired.nft.unwrap().sets["ingress-marks-ipv4"].clone();
     let key = |network: &str| {
         let network: ipnet::IpNet = network.parse().unwrap();
-        vec![Part::from(IpAddr::from([203, 0, 113, 10])), network.into()]
+        vec![Datum::from(IpAddr::from([203, 0, 113, 10])), network.into()]
     };
     let value = set.elements.values().next().unwrap().clone();
-    let elements: BTreeMap<Vec<Part>, Value> =
+    let elements: Elements =
         [(key("198.51.100.0/24"), value.clone()), (key("203.0.113.128/25"), value)].into();
-    let change = Change::AddElements("ingress-marks-ipv4".into(), set, elements);
+    let change = Change::AddElements("ingress-marks-ipv4".into(), set.kind, elements);
     let applied = node.kernel.apply(&[Op::Nft(vec![change])]).await;
     let (_, error) = applied.failed.expect("the key overlaps one that is there");
     let KernelError::Refused { what, .. } = &error else { panic!("{error}") };
@@ -100,7 +99,7 @@ async fn networks_that_touch_each_other_or_the_end_of_the_address_space_survive_
     let set = desired.nft.as_mut().unwrap().sets.get_mut("cluster-networks").unwrap();
     set.elements = networks
         .iter()
-        .map(|network| (vec![network.parse::<ipnet::IpNet>().unwrap().into()], Value::Nothing))
+        .map(|network| (vec![network.parse::<ipnet::IpNet>().unwrap().into()], Value::None))
         .collect();
     let applied = node.kernel.apply(&litek8s_plan::diff(&desired, &observed)).await;
     assert!(applied.failed.is_none(), "{applied:?}");
@@ -118,7 +117,7 @@ async fn networks_of_ipv6_survive_the_kernel_too() {
     let set = desired.nft.as_mut().unwrap().sets.get_mut("cluster-networks-ipv6").unwrap();
     set.elements = networks
         .iter()
-        .map(|network| (vec![network.parse::<ipnet::IpNet>().unwrap().into()], Value::Nothing))
+        .map(|network| (vec![network.parse::<ipnet::IpNet>().unwrap().into()], Value::None))
         .collect();
     let applied = node.kernel.apply(&litek8s_plan::diff(&desired, &observed)).await;
     assert!(applied.failed.is_none(), "{applied:?}");

@@ -11,24 +11,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_nft::{
+    Base, Chain, ChainType, Datum, Field, Hook, Key, Match, Nat, Rule, Selector, Set, Statement, Table, Test,
+    Value, Verdict,
+};
 
 use super::{Accepted, egress_claims};
 use crate::family::{multicast_routers, unmarked};
-use crate::nft::{
-    Base, Chain, Field, Kind, Names, Part, Rule, Selector, Set, Table, VIP_MARKS, Value, Verdict, mark_chain,
-    names,
-};
+use crate::nft::{Names, TABLE, VIP_MARKS, in_set, mark_chain, names, set_of};
 use crate::{Facts, Family, Filters, MarkNetworks, merged};
 
-const PREROUTING: Base = Base { kind: "filter", hook: 0, priority: 0 };
+const PREROUTING: Base = Base { kind: ChainType::Filter, hook: Hook::Prerouting, priority: 0 };
 /// A chain of type `route`: the kernel routes a locally generated packet again after its mark changed.
-const OUTPUT: Base = Base { kind: "route", hook: 3, priority: -150 };
+const OUTPUT: Base = Base { kind: ChainType::Route, hook: Hook::Output, priority: -150 };
 /// For packets that the node itself generates.
-const LOCAL: Base = Base { kind: "filter", hook: 3, priority: 0 };
+const LOCAL: Base = Base { kind: ChainType::Filter, hook: Hook::Output, priority: 0 };
 /// Before the usual priority of source NAT, 100.
-const POSTROUTING: Base = Base { kind: "nat", hook: 4, priority: 90 };
+const POSTROUTING: Base = Base { kind: ChainType::Nat, hook: Hook::Postrouting, priority: 90 };
 /// After all source NAT, when packets have the addresses that they leave with.
-const LAST: Base = Base { kind: "filter", hook: 4, priority: 200 };
+const LAST: Base = Base { kind: ChainType::Filter, hook: Hook::Postrouting, priority: 200 };
 pub(super) const LAST_CHAIN: &str = "filter-postrouting";
 
 pub(super) fn table(
@@ -48,12 +49,13 @@ pub(super) fn table(
         .chain(former())
         .any(|address| address.is_ipv6());
     let families: &[Family] = if six { &[Family::V4, Family::V6] } else { &[Family::V4] };
-    let mut table = Table { sets: sets(families), chains: fixed_chains(facts.mask, families) };
+    let mut table =
+        Table { name: TABLE.to_owned(), sets: sets(families), chains: fixed_chains(facts.mask, families) };
     for &family in families {
         let nodes = facts.node_addresses.iter().copied().map(IpNet::from);
         let all = facts.cluster_networks.iter().copied().chain(nodes).chain(unmarked(family));
         for network in merged(all.filter(|network| Family::of(network.addr()) == family)) {
-            add(&mut table, names(family).cluster_networks, vec![network.into()], Value::Nothing);
+            add(&mut table, names(family).cluster_networks, vec![network.into()], Value::None);
         }
     }
     for network in merged(destinations.iter().copied()) {
@@ -61,18 +63,17 @@ pub(super) fn table(
             &mut table,
             names(Family::of(network.addr())).gateway_destinations,
             vec![network.into()],
-            Value::Nothing,
+            Value::None,
         );
     }
     for address in former() {
-        add(&mut table, names(Family::of(address)).former_vips, vec![address.into()], Value::Nothing);
+        add(&mut table, names(Family::of(address)).former_vips, vec![address.into()], Value::None);
     }
     // When a pod shares a link with a gateway pod, the kernel would send it an ICMP redirect to the gateway pod. The
     // pod would keep using that after the gateway pod is gone.
     let led: BTreeSet<Family> = destinations.iter().map(|network| Family::of(network.addr())).collect();
-    let redirect = |family| Rule::Redirect(family, names(family).cluster_networks.to_owned(), Verdict::Drop);
     if !led.is_empty() {
-        let rules = led.into_iter().map(redirect).collect();
+        let rules = led.into_iter().map(drop_redirects).collect();
         table.chains.insert("filter-output".to_owned(), Chain { base: Some(LOCAL), rules });
     }
     super::guard::add(&mut table, facts, filters, families);
@@ -80,14 +81,17 @@ pub(super) fn table(
     for Accepted { vip, networks } in accepted {
         let names = names(vip.family());
         let chain = mark_chain(vip.mark);
-        let rules = vec![Rule::SetMark { keep: !facts.mask, mark: vip.mark }, Rule::Always(Verdict::Accept)];
-        table.chains.insert(chain.clone(), Chain { base: None, rules });
+        let rules = [
+            Rule::always(Statement::SetMark { mask: facts.mask, value: vip.mark }),
+            Rule::always(Verdict::Accept),
+        ];
+        table.chains.insert(chain.clone(), Chain::regular(rules));
         let verdict = Value::Verdict(Verdict::Goto(chain));
-        let address = Part::from(vip.address());
+        let address = Datum::from(vip.address());
         match &networks.marks {
             MarkNetworks::Specific(marks) => {
                 for &network in marks {
-                    let key = vec![address.clone(), network.into()];
+                    let key = vec![address, network.into()];
                     add(&mut table, names.ingress_marks, key, verdict.clone());
                 }
             }
@@ -102,10 +106,10 @@ pub(super) fn table(
                 }
             }
         }
-        let key = vec![Part::Mark(vip.mark), Part::Interface(vip.interface.clone())];
-        add(&mut table, names.snat_addresses, key, Value::Address(vip.address()));
-        add(&mut table, VIP_MARKS, vec![Part::Mark(vip.mark)], Value::Nothing);
-        let exit = vec![Part::Mark(vip.mark), vip.address().into(), Part::Interface(vip.interface.clone())];
+        let key = vec![Datum::Mark(vip.mark), Datum::interface(&vip.interface)];
+        add(&mut table, names.snat_addresses, key, [address].into());
+        add(&mut table, VIP_MARKS, vec![Datum::Mark(vip.mark)], Value::None);
+        let exit = vec![Datum::Mark(vip.mark), address, Datum::interface(&vip.interface)];
         add(&mut table, names.vip_exits, exit, Value::Verdict(Verdict::Accept));
     }
     for ((pod, network), mark) in egress_claims(accepted) {
@@ -122,28 +126,18 @@ pub(super) fn pass_former_replies(table: &mut Table, mask: u32, marks: &BTreeSet
     if marks.is_empty() || former.all(|set| set.elements.is_empty()) {
         return;
     }
-    let elements = marks.iter().map(|mark| (vec![Part::Mark(*mark)], Value::Nothing)).collect();
-    table
-        .sets
-        .insert(SET.to_owned(), Set { key: vec![Field::Mark], kind: Kind::Set, interval: false, elements });
-    table
-        .chains
-        .entry("former".to_owned())
-        .or_default()
-        .rules
-        .insert(0, within(Selector::MaskedMark(mask), SET));
+    table.sets.insert(SET.to_owned(), set_of(Field::Mark, marks.iter().copied().map(Datum::Mark)));
+    table.chains.entry("former".to_owned()).or_default().rules.insert(0, within(Selector::Mark(mask), SET));
 }
 
-fn add(table: &mut Table, set: &str, key: Vec<Part>, value: Value) {
+fn add(table: &mut Table, set: &str, key: Key, value: Value) {
     if let Some(set) = table.sets.get_mut(set) {
-        set.elements.insert(key, value);
+        set.put(key, value);
     }
 }
 
 fn sets(families: &[Family]) -> BTreeMap<String, Set> {
-    let set =
-        |key: &[Field], kind, interval| Set { key: key.to_vec(), kind, interval, elements: BTreeMap::new() };
-    let mut sets = vec![(VIP_MARKS, set(&[Field::Mark], Kind::Set, false))];
+    let mut sets = vec![(VIP_MARKS, Set::new([Field::Mark]))];
     for &family in families {
         let names = names(family);
         let address = Field::Address(family);
@@ -151,15 +145,15 @@ fn sets(families: &[Family]) -> BTreeMap<String, Set> {
         let pair = [address, address];
         let exit = [Field::Mark, address, Field::Interface];
         sets.extend([
-            (names.cluster_networks, set(&one, Kind::Set, true)),
-            (names.gateway_destinations, set(&one, Kind::Set, true)),
-            (names.ingress_marks, set(&pair, Kind::VerdictMap, true)),
-            (names.egress_marks, set(&pair, Kind::VerdictMap, true)),
-            (names.ingress_marks_default, set(&one, Kind::VerdictMap, false)),
-            (names.egress_marks_default, set(&one, Kind::VerdictMap, false)),
-            (names.snat_addresses, set(&[Field::Mark, Field::Interface], Kind::AddressMap(family), false)),
-            (names.vip_exits, set(&exit, Kind::VerdictMap, false)),
-            (names.former_vips, set(&one, Kind::Set, false)),
+            (names.cluster_networks, Set::new(one).interval()),
+            (names.gateway_destinations, Set::new(one).interval()),
+            (names.ingress_marks, Set::verdict_map(pair).interval()),
+            (names.egress_marks, Set::verdict_map(pair).interval()),
+            (names.ingress_marks_default, Set::verdict_map(one)),
+            (names.egress_marks_default, Set::verdict_map(one)),
+            (names.snat_addresses, Set::map([Field::Mark, Field::Interface], one)),
+            (names.vip_exits, Set::verdict_map(exit)),
+            (names.former_vips, Set::new(one)),
         ]);
     }
     sets.into_iter().map(|(name, set)| (name.to_owned(), set)).collect()
@@ -171,43 +165,43 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
         families.iter().flat_map(|&family| of(family, names(family))).collect()
     };
     let base = |base, rules| Chain { base: Some(base), rules };
-    let marked =
-        Rule::InSet(Selector::MaskedMark(mask), VIP_MARKS.to_owned(), Verdict::Goto("exits".to_owned()));
+    let marked = in_set(Selector::Mark(mask), VIP_MARKS, Verdict::Goto("exits".to_owned()));
     let exits = |family, names: &Names| {
-        let key = vec![Selector::MaskedMark(mask), Selector::Source(family), Selector::OutputInterface];
-        vec![Rule::Lookup(key, names.vip_exits.to_owned())]
+        let key = vec![Selector::Mark(mask), Selector::Source(family), Selector::OutputInterface];
+        vec![Rule::always(Statement::VerdictMap(key, names.vip_exits.to_owned()))]
     };
     let snat = |family, names: &Names| {
-        let key = vec![Selector::MaskedMark(mask), Selector::OutputInterface];
-        vec![reports(family), Rule::Snat(family, key, names.snat_addresses.to_owned())]
+        let key = vec![Selector::Mark(mask), Selector::OutputInterface];
+        let to = Nat::AddressMap(family, key, names.snat_addresses.to_owned());
+        vec![reports(family), Rule::always(Statement::Snat { to, fully_random: true })]
     };
-    // If the VIP's address expired on this node, another node has it by now (`NotLocal`). A connection that was
+    // If the VIP's address expired on this node, another node has it by now (`not_local`). A connection that was
     // translated to another source before it was marked is dropped, so that it does not leak.
-    let mut leaving = vec![reports(Family::V4), reports(Family::V6), Rule::NotLocal(Verdict::Drop)];
+    let not_local = Rule::new([!Match::from(Test::LocalSource)], [Verdict::Drop.into()]);
+    let mut leaving = vec![reports(Family::V4), reports(Family::V6), not_local];
     leaving.extend(rules(&exits));
-    leaving.push(Rule::Always(Verdict::Drop));
+    leaving.push(Rule::always(Verdict::Drop));
     // While neighbours still send packets for a VIP that left, a Service proxy on this node answers them. These answers
     // have no mark and are dropped here. Within the cluster they pass, because they may be answers of the VIP's next
     // holder.
     let mut last = vec![marked];
     last.extend(families.iter().map(|&family| {
-        let former = names(family).former_vips.to_owned();
-        Rule::InSet(Selector::Source(family), former, Verdict::Goto("former".to_owned()))
+        in_set(Selector::Source(family), names(family).former_vips, Verdict::Goto("former".to_owned()))
     }));
     let mut former =
         rules(&|family, names| vec![within(Selector::Destination(family), names.cluster_networks)]);
-    former.push(Rule::Always(Verdict::Drop));
+    former.push(Rule::always(Verdict::Drop));
     // When the node talks to a VIP of its own, the packets have the VIP as their source too, and stay on the loopback
     // interface.
-    let mut said = vec![Rule::Loopback(Verdict::Return)];
+    let mut said = vec![Rule::new([Match::output("lo")], [Verdict::Return.into()])];
     said.extend(rules(&output));
     let mut chains = vec![
         ("filter-prerouting", base(PREROUTING, rules(&prerouting))),
         ("mangle-output", base(OUTPUT, said)),
         ("nat-postrouting", base(POSTROUTING, rules(&snat))),
         (LAST_CHAIN, base(LAST, last)),
-        ("exits", Chain { base: None, rules: leaving }),
-        ("former", Chain { base: None, rules: former }),
+        ("exits", Chain::regular(leaving)),
+        ("former", Chain::regular(former)),
     ];
     chains.extend(families.iter().flat_map(|&family| lookups(family, names(family))));
     chains.into_iter().map(|(name, chain)| (name.to_owned(), chain)).collect()
@@ -216,15 +210,21 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
 /// Lets the kernel's multicast reports pass whatever their mark seems to be. It builds them with a length in
 /// `sk_buff.reserved_tailroom`, which shares its storage with the mark.
 fn reports(family: Family) -> Rule {
-    Rule::To(multicast_routers(family), Verdict::Accept)
+    Rule::new([Match::destination(multicast_routers(family))], [Verdict::Accept.into()])
+}
+
+fn drop_redirects(family: Family) -> Rule {
+    let redirect = Test::IcmpType(family, family.icmp_redirect());
+    let to_cluster = Match::member([Selector::Destination(family)], names(family).cluster_networks);
+    Rule::new([redirect.into(), to_cluster], [Verdict::Drop.into()])
 }
 
 fn within(selector: Selector, set: &str) -> Rule {
-    Rule::InSet(selector, set.to_owned(), Verdict::Return)
+    in_set(selector, set, Verdict::Return)
 }
 
 fn jump(chain: &str) -> Rule {
-    Rule::Always(Verdict::Jump(chain.to_owned()))
+    Rule::always(Verdict::Jump(chain.to_owned()))
 }
 
 fn prerouting(family: Family, names: &Names) -> Vec<Rule> {
@@ -254,9 +254,9 @@ fn output(family: Family, names: &Names) -> Vec<Rule> {
 /// The chains that consist of one lookup each.
 fn lookups(family: Family, names: &Names) -> [(&'static str, Chain); 6] {
     use Selector::{Destination, OriginalDestination, OriginalSource, Source};
-    let lookup = |key: &[fn(Family) -> Selector], map: &str| Chain {
-        base: None,
-        rules: vec![Rule::Lookup(key.iter().map(|of| of(family)).collect(), map.to_owned())],
+    let lookup = |key: &[fn(Family) -> Selector], map: &str| {
+        let key = key.iter().map(|of| of(family)).collect();
+        Chain::regular([Rule::always(Statement::VerdictMap(key, map.to_owned()))])
     };
     [
         (names.ingress, lookup(&[OriginalDestination, OriginalSource], names.ingress_marks)),

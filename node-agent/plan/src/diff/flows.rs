@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_nft::{Datum, Table};
 
 use super::marks::{bindings, mark_of};
 use crate::family::network_between;
-use crate::nft::{Part, Table, both, names};
+use crate::nft::{both, names};
 use crate::{Desired, Family, Flow, Observed, Op};
 
 /// The destinations and source addresses of a pod's marked connections.
@@ -140,9 +141,9 @@ fn egress(table: Option<&Table>) -> BTreeMap<IpAddr, Egress> {
     let maps = both().into_iter().flat_map(|names| [names.egress_marks, names.egress_marks_default]);
     let sets = maps.filter_map(|map| table?.sets.get(map));
     for (key, value) in sets.flat_map(|set| &set.elements) {
-        let Some(Part::Addresses(pod, _)) = key.first() else { continue };
+        let Some(Datum::Addresses(pod, _)) = key.first() else { continue };
         let network = match key.get(1) {
-            Some(part) => network_of(part),
+            Some(datum) => network_of(datum),
             None => Some(Family::of(*pod).everywhere()),
         };
         let source = mark_of(value).and_then(|mark| bound.get(&mark)).map(|(_, address)| *address);
@@ -158,7 +159,7 @@ fn networks_of(table: Option<&Table>, set: &str) -> Vec<IpNet> {
     set.into_iter().flat_map(|set| set.elements.keys()).filter_map(|key| network_of(key.first()?)).collect()
 }
 
-fn network_of(part: &Part) -> Option<IpNet> {
-    let Part::Addresses(first, last) = part else { return None };
+fn network_of(datum: &Datum) -> Option<IpNet> {
+    let Datum::Addresses(first, last) = datum else { return None };
     network_between(*first, *last)
 }

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::nft::{Part, Table, Value, Verdict, both, mark_chain, mark_of_chain};
+use litek8s_nft::{Datum, Table, Value, Verdict};
+
+use crate::nft::{both, mark_chain, mark_of_chain};
 use crate::{Desired, Observed, Rule};
 
 /// The interface and the VIP address that a mark stands for.
@@ -15,8 +17,9 @@ pub(super) fn bindings(table: Option<&Table>) -> BTreeMap<u32, Binding> {
     let maps = both().into_iter().filter_map(|names| table?.sets.get(names.snat_addresses));
     maps.flat_map(|map| &map.elements)
         .filter_map(|(key, value)| match (key.as_slice(), value) {
-            ([Part::Mark(mark), Part::Interface(name)], Value::Address(address)) => {
-                Some((*mark, (name.clone(), *address)))
+            ([Datum::Mark(mark), Datum::Interface(name)], Value::Data(data)) => {
+                let [Datum::Addresses(address, _)] = data.as_slice() else { return None };
+                Some((*mark, (name.to_string(), *address)))
             }
             _ => None,
         })
@@ -27,7 +30,7 @@ pub(super) fn bindings(table: Option<&Table>) -> BTreeMap<u32, Binding> {
 pub(super) fn mark_of(value: &Value) -> Option<u32> {
     match value {
         Value::Verdict(Verdict::Goto(chain) | Verdict::Jump(chain)) => mark_of_chain(chain),
-        Value::Verdict(_) | Value::Nothing | Value::Address(_) => None,
+        Value::Verdict(_) | Value::None | Value::Data(_) => None,
     }
 }
 
@@ -72,7 +75,7 @@ pub(super) fn without(table: Option<&Table>, marks: &BTreeSet<u32>) -> Option<Ta
     for set in table.sets.values_mut() {
         set.elements.retain(|key, value| {
             let given = mark_of(value).is_some_and(|mark| marks.contains(&mark));
-            let translated = matches!(key.first(), Some(Part::Mark(mark)) if marks.contains(mark));
+            let translated = matches!(key.first(), Some(Datum::Mark(mark)) if marks.contains(mark));
             !given && !translated
         });
     }

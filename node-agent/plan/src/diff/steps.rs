@@ -9,10 +9,11 @@
 //! lost their mark when one transaction moved an element out of such a map.
 
 use ipnet::IpNet;
+use litek8s_nft::{Datum, Key, Table, Value};
 
 use super::marks::mark_of;
 use crate::family::network_between;
-use crate::nft::{Part, Table, Value, both, mark_chain};
+use crate::nft::{both, mark_chain};
 
 /// The intermediate tables, without the last one; empty when a single transaction suffices.
 pub(super) fn between(desired: Option<&Table>, there: Option<&Table>) -> Vec<Table> {
@@ -51,11 +52,11 @@ fn add(
     [first, second]: [&mut Table; 2],
 ) -> bool {
     let (Some(wanted), Some(old)) = (desired.sets.get(map), there.sets.get(map)) else { return false };
-    if !wanted.same_shape(old) {
+    if wanted.kind != old.kind {
         return false;
     }
-    let whole = |table: &Table, subject: &Part| {
-        table.sets.get(all).is_some_and(|set| set.elements.contains_key(&vec![subject.clone()]))
+    let whole = |table: &Table, subject: Datum| {
+        table.sets.get(all).is_some_and(|set| set.elements.contains_key(&vec![subject]))
     };
     let mut bridged = false;
     for (key, value) in wanted.elements.iter().filter(|(key, _)| !old.elements.contains_key(*key)) {
@@ -64,7 +65,7 @@ fn add(
             let own = old.elements.keys().filter_map(|key| Some((key, parts(key)?)));
             own.filter(|(_, (other, _))| *other == subject).map(|(key, (_, network))| (key, network))
         };
-        let goes = whole(there, &subject) && !whole(desired, &subject)
+        let goes = whole(there, subject) && !whole(desired, subject)
             || others().any(|(key, _)| !wanted.elements.contains_key(key));
         if !goes {
             continue;
@@ -76,7 +77,7 @@ fn add(
         } else if bridge {
             for table in [&mut *first, &mut *second] {
                 if let Some(set) = table.sets.get_mut(all) {
-                    set.elements.entry(vec![subject.clone()]).or_insert_with(|| value.clone());
+                    set.elements.entry(vec![subject]).or_insert_with(|| value.clone());
                     bridged = true;
                 }
             }
@@ -94,7 +95,7 @@ fn widen([map, all]: [&str; 2], desired: &Table, there: &Table, first: &mut Tabl
     };
     for subject in old.elements.keys().filter_map(|key| key.get(..1)) {
         if let Some(value) = wanted.elements.get(subject)
-            && wanted.same_shape(set)
+            && wanted.kind == set.kind
             && given(value, desired, there)
         {
             set.elements.entry(subject.to_vec()).or_insert_with(|| value.clone());
@@ -110,9 +111,9 @@ fn given(value: &Value, desired: &Table, there: &Table) -> bool {
     })
 }
 
-fn parts(key: &Vec<Part>) -> Option<(Part, IpNet)> {
-    let [subject, Part::Addresses(first, last)] = key.as_slice() else { return None };
-    Some((subject.clone(), network_between(*first, *last)?))
+fn parts(key: &Key) -> Option<(Datum, IpNet)> {
+    let [subject, Datum::Addresses(first, last)] = key.as_slice() else { return None };
+    Some((*subject, network_between(*first, *last)?))
 }
 
 fn overlap(one: &IpNet, other: &IpNet) -> bool {
@@ -160,8 +161,8 @@ mod tests {
             .filter(|key| before.sets.get(maps[0]).is_some_and(|set| set.elements.contains_key(*key)));
         let specific = kept
             .filter_map(parts)
-            .any(|(found, network)| found == Part::from(subject) && network.contains(&other));
-        let whole = |table: &&Table| table.sets[maps[1]].elements.contains_key(&vec![Part::from(subject)]);
+            .any(|(found, network)| found == Datum::from(subject) && network.contains(&other));
+        let whole = |table: &&Table| table.sets[maps[1]].elements.contains_key(&vec![Datum::from(subject)]);
         specific || [before, after].iter().all(whole)
     }
 

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_nft::{Chain, Change, Datum, Table, Value};
 
 use crate::family::network_between;
-use crate::nft::{Change, Part, Table, Value, both};
+use crate::nft::{TABLE, both};
 use crate::{Family, Observed, Op, Route, Rule};
 
 /// The maps with pods as their subjects.
@@ -82,7 +83,7 @@ fn gateway_is_reachable(state: &Observed, table: u32, route: &Route) {
 
 fn apply_nft(table: &mut Option<Table>, change: &Change) {
     match change {
-        Change::AddTable => assert!(table.replace(Table::default()).is_none()),
+        Change::AddTable => assert!(table.replace(Table::new(TABLE)).is_none()),
         Change::DeleteTable => assert!(table.take().is_some()),
         other => apply_in_table(table.as_mut().expect("no such table"), other),
     }
@@ -90,29 +91,30 @@ fn apply_nft(table: &mut Option<Table>, change: &Change) {
 
 fn apply_in_table(table: &mut Table, change: &Change) {
     let used = |table: &Table, name: &str| {
-        table.chains.values().flat_map(|chain| &chain.rules).any(|rule| rule.set() == Some(name))
+        table.chains.values().flat_map(|chain| &chain.rules).any(|rule| rule.sets().any(|set| set == name))
     };
+    let text = change.display(TABLE);
     match change {
         Change::AddTable | Change::DeleteTable => unreachable!(),
-        Change::AddSet(name, set) => assert!(table.sets.insert(name.clone(), set.clone()).is_none()),
+        Change::AddSet(name, set) => assert!(table.sets.insert(name.clone(), set.clone().into()).is_none()),
         Change::DeleteSet(name) => {
-            assert!(!used(table, name), "{change}: Device or resource busy");
+            assert!(!used(table, name), "{text}: Device or resource busy");
             assert!(table.sets.remove(name).is_some());
         }
         Change::AddElements(name, _, elements) => {
             let set = table.sets.get_mut(name).unwrap();
             for (key, value) in elements {
-                assert!(set.elements.insert(key.clone(), value.clone()).is_none(), "{change}: File exists");
+                assert!(set.elements.insert(key.clone(), value.clone()).is_none(), "{text}: File exists");
             }
         }
         Change::DeleteElements(name, _, elements) => {
             let set = table.sets.get_mut(name).unwrap();
             for (key, value) in elements {
-                assert_eq!(set.elements.remove(key).as_ref(), Some(value), "{change}");
+                assert_eq!(set.elements.remove(key).as_ref(), Some(value), "{text}");
             }
         }
         Change::AddChain(name, base) => {
-            let chain = crate::nft::Chain { base: *base, rules: Vec::new() };
+            let chain = Chain { base: *base, rules: Vec::new() };
             assert!(table.chains.insert(name.clone(), chain).is_none());
         }
         Change::DeleteChain(name) => {
@@ -120,12 +122,12 @@ fn apply_in_table(table: &mut Table, change: &Change) {
             let busy = led_to.into_iter().any(|value| {
                 super::super::marks::mark_of(value).map(crate::nft::mark_chain).as_ref() == Some(name)
             });
-            assert!(!busy, "{change}: Device or resource busy");
-            assert!(table.chains.remove(name).unwrap().rules.is_empty(), "{change}: busy");
+            assert!(!busy, "{text}: Device or resource busy");
+            assert!(table.chains.remove(name).unwrap().rules.is_empty(), "{text}: busy");
         }
         Change::FlushChain(name) => table.chains.get_mut(name).unwrap().rules.clear(),
         Change::AddRule(name, rule) => {
-            assert!(rule.set().is_none_or(|set| table.sets.contains_key(set)), "{change}: no set");
+            assert!(rule.sets().all(|set| table.sets.contains_key(set)), "{text}: no set");
             table.chains.get_mut(name).unwrap().rules.push(rule.clone());
         }
     }
@@ -172,9 +174,9 @@ pub(super) fn marked(table: &Table, maps: [&str; 4]) -> Vec<(IpAddr, IpNet, u32)
     let mut all = Vec::new();
     let sets = maps.iter().filter_map(|map| table.sets.get(*map));
     for (key, value) in sets.flat_map(|set| &set.elements) {
-        let Part::Addresses(subject, _) = key[0] else { unreachable!() };
+        let Datum::Addresses(subject, _) = key[0] else { unreachable!() };
         let network = match key.get(1) {
-            Some(Part::Addresses(first, last)) => network_between(*first, *last).unwrap(),
+            Some(Datum::Addresses(first, last)) => network_between(*first, *last).unwrap(),
             _ => Family::of(subject).everywhere(),
         };
         all.push((subject, network, super::super::marks::mark_of(value).unwrap()));
@@ -187,7 +189,7 @@ pub(super) fn destinations(table: &Table) -> Vec<IpNet> {
     let sets = both().into_iter().filter_map(|names| table.sets.get(names.gateway_destinations));
     sets.flat_map(|set| set.elements.keys())
         .map(|key| match key[0] {
-            Part::Addresses(first, last) => network_between(first, last).unwrap(),
+            Datum::Addresses(first, last) => network_between(first, last).unwrap(),
             _ => unreachable!(),
         })
         .collect()
@@ -195,9 +197,9 @@ pub(super) fn destinations(table: &Table) -> Vec<IpNet> {
 
 /// The source address that the source NAT map gives to packets with `mark` on `interface`.
 pub(super) fn translated(table: &Table, mark: u32, interface: &str) -> Option<IpAddr> {
-    let key = vec![Part::Mark(mark), Part::Interface(interface.to_owned())];
+    let key = vec![Datum::Mark(mark), Datum::interface(interface)];
     both().into_iter().find_map(|names| match table.sets.get(names.snat_addresses)?.elements.get(&key) {
-        Some(Value::Address(address)) => Some(*address),
+        Some(Value::Data(data)) if let [Datum::Addresses(address, _)] = data[..] => Some(address),
         _ => None,
     })
 }
