@@ -298,20 +298,7 @@ impl Running {
         identity: Option<(&str, &str)>,
         http2: bool,
     ) -> std::io::Result<Client> {
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(der_of_pem(&self.ca()).unwrap().into()).unwrap();
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let builder = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(roots);
-        let mut config = match identity {
-            None => builder.with_no_client_auth(),
-            Some((certificate, key)) => {
-                let key = rustls_pki_types::PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-                builder.with_client_auth_cert(vec![der_of_pem(certificate).unwrap().into()], key).unwrap()
-            }
-        };
+        let mut config = tls_config(&self.ca(), identity);
         config.alpn_protocols = vec![if http2 { b"h2".to_vec() } else { b"http/1.1".to_vec() }];
         let stream = tokio::net::TcpStream::connect(self.address).await?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
@@ -332,6 +319,24 @@ impl Running {
             Sender::One(sender)
         };
         Ok(Client { sender: Arc::new(Mutex::new(sender)), http2: negotiated, headers: HeaderMap::new() })
+    }
+}
+
+/// Trusts `ca`, and shows a certificate with its key if there is an `identity`.
+pub(crate) fn tls_config(ca: &str, identity: Option<(&str, &str)>) -> rustls::ClientConfig {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(der_of_pem(ca).unwrap().into()).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots);
+    match identity {
+        None => builder.with_no_client_auth(),
+        Some((certificate, key)) => {
+            let key = rustls_pki_types::PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+            builder.with_client_auth_cert(vec![der_of_pem(certificate).unwrap().into()], key).unwrap()
+        }
     }
 }
 

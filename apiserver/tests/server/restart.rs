@@ -13,12 +13,11 @@ use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilde
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use litek8s_daemon::pki::{Identity, der_of_pem};
-use rustls_pki_types::pem::PemObject;
+use litek8s_daemon::pki::Identity;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Running, json_of};
+use crate::client::{Running, json_of, tls_config};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// The number of clients per protocol.
@@ -37,16 +36,7 @@ struct Pooled {
 
 impl Pooled {
     fn new(url: String, ca: &str, identity: &Identity, http2: bool) -> Self {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(der_of_pem(ca).unwrap().into()).unwrap();
-        let key = rustls_pki_types::PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![der_of_pem(&identity.certificate).unwrap().into()], key)
-            .unwrap();
+        let tls = tls_config(ca, Some((&identity.certificate, &identity.key)));
         let builder =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_only().with_server_name_resolver(
                 FixedServerNameResolver::new("kubernetes.default.svc".try_into().unwrap()),
