@@ -13,7 +13,7 @@ ARROWS = {
     "base2histogram": "",
     "bench": "controllers crds lab policy-compiler",
     "bgp": "",
-    "cel": "machinery",
+    "cel": "machinery reconcile",
     "checker": "",
     "cli": "client cluster command crds daemon plan podspec protocol restic",
     "client": "codec daemon protocol reconcile",
@@ -35,7 +35,7 @@ ARROWS = {
     "install": "client daemon firewall kernel",
     "integration": "",
     "kernel": "nft plan",
-    "kubelet": "client command daemon image plugins pod-worker podspec protocol restic runtime volume",
+    "kubelet": "client command daemon image plugins pod-worker podspec protocol reconcile restic runtime volume",
     "lab": "client codec command crds daemon dev install kernel",
     "lb": "daemon reconcile",
     "litek8s": "api-vip apiserver cli cluster cluster-file command controllers crds daemon dev doctor install "
@@ -67,7 +67,7 @@ ARROWS = {
     "scheduler": "podspec protocol reconcile",
     "store": "",
     "tunnel": "daemon kernel plan",
-    "volume": "",
+    "volume": "daemon",
     "web": "cli client command crds daemon doctor podspec policy-compiler",
     "workloads": "codec crds liveness machinery podspec protocol reconcile store",
 }

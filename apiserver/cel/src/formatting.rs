@@ -1,8 +1,9 @@
 //! `format` in version 2 of cel-go's string extension, which Kubernetes pins. Unlike later versions and the language's
 //! definition, it prints doubles for the locale en-US, and the elements of lists and maps as literals.
 
+use data_encoding::HEXLOWER;
 use kube_cel::cel::{ExecutionError, Value};
-use litek8s_machinery::field;
+use litek8s_reconcile::strconv::quote;
 
 use crate::budget::reserve;
 use crate::standard::to_text;
@@ -52,12 +53,11 @@ fn clause(text: &str) -> Option<(u16, char, &str)> {
 }
 
 fn print(verb: char, precision: usize, value: &Value) -> Printed {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let printed = match (verb, value) {
         ('s', _) => return plain(value),
         ('X', _) => Some(print('x', precision, value)?.to_ascii_uppercase()),
-        ('x', Value::String(text)) => Some(hex(text.as_bytes())),
-        ('x', Value::Bytes(bytes)) => Some(hex(bytes)),
+        ('x', Value::String(text)) => Some(HEXLOWER.encode(text.as_bytes())),
+        ('x', Value::Bytes(bytes)) => Some(HEXLOWER.encode(bytes)),
         ('b', Value::Bool(truth)) => integer(verb, "", u64::from(*truth)),
         (_, Value::Int(number)) => integer(verb, if *number < 0 { "-" } else { "" }, number.unsigned_abs()),
         (_, Value::UInt(number)) => integer(verb, "", *number),
@@ -141,19 +141,4 @@ fn literal(value: &Value) -> Printed {
         Value::Duration(_) => format!("duration(\"{text}\")"),
         _ => return Ok(text),
     })
-}
-
-/// Go's `%q`, which also escapes the unprintable characters beyond ASCII.
-fn quote(text: &str) -> String {
-    // After another character, Rust escapes the same ones.
-    let is_printable = |c: char| c.is_ascii() || format!(" {c}").escape_debug().count() == 2;
-    let mut out = String::new();
-    for c in field::quote(text).chars() {
-        match u32::from(c) {
-            _ if is_printable(c) => out.push(c),
-            code @ ..=0xffff => out.push_str(&format!("\\u{code:04x}")),
-            code => out.push_str(&format!("\\U{code:08x}")),
-        }
-    }
-    out
 }

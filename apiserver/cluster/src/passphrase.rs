@@ -17,7 +17,8 @@ const MIN_LENGTH: usize = 12;
 /// The content of a passphrase file.
 pub struct Passphrase {
     path: PathBuf,
-    normal: String,
+    /// An error if the file cannot be decoded but has a verbatim form, with which an earlier version may have sealed a backup.
+    normal: Result<String, String>,
     /// What earlier versions took from the file: all but the final line ends.
     verbatim: Option<String>,
 }
@@ -48,33 +49,44 @@ impl Passphrase {
     }
 
     fn of(path: &Path, bytes: &[u8]) -> std::io::Result<Self> {
-        let text = text::decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
-        let text = text.replace(|c: char| c.is_whitespace() && !c.is_ascii(), " ");
-        let lines: Vec<&str> = text.trim().lines().map(str::trim_end).collect();
-        let normal = ComposingNormalizerBorrowed::new_nfc().normalize(&lines.join("\n")).into_owned();
         let verbatim =
             std::str::from_utf8(bytes).ok().map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
+        let normal = match Self::normalize(bytes) {
+            Err(error) if verbatim.is_some() => Err(error.to_string()),
+            normal => Ok(normal?),
+        };
         Ok(Self { path: path.to_owned(), normal, verbatim })
     }
 
     /// The text to encrypt with, so that a file with these bytes opens the backup. It may be of any length.
     pub fn normalize(bytes: &[u8]) -> std::io::Result<String> {
-        Ok(Self::new(bytes)?.normal)
+        let text = text::decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
+        let text = text.replace(|c: char| c.is_whitespace() && !c.is_ascii(), " ");
+        let lines: Vec<&str> = text.trim().lines().map(str::trim_end).collect();
+        Ok(ComposingNormalizerBorrowed::new_nfc().normalize(&lines.join("\n")).into_owned())
+    }
+
+    fn normal(&self) -> anyhow::Result<&str> {
+        let path = self.path.display();
+        self.normal
+            .as_deref()
+            .map_err(|cause| anyhow::anyhow!("failed to read the passphrase in {path}: {cause}"))
     }
 
     /// The text to encrypt a new backup with.
     pub(crate) fn for_sealing(&self) -> anyhow::Result<&str> {
-        let path = self.path.display();
+        let (path, normal) = (self.path.display(), self.normal()?);
         ensure!(
-            self.normal.chars().count() >= MIN_LENGTH,
+            normal.chars().count() >= MIN_LENGTH,
             "{path}: the passphrase must have at least {MIN_LENGTH} characters"
         );
-        Ok(&self.normal)
+        Ok(normal)
     }
 
     /// Like [`for_sealing`](Self::for_sealing), but a file that was long enough for an earlier version still is, so that
     /// an upgraded server starts.
     pub fn for_schedule(&self) -> anyhow::Result<&str> {
+        self.normal()?;
         let verbatim = self.verbatim.as_deref().filter(|verbatim| verbatim.len() >= MIN_LENGTH);
         self.for_sealing().or_else(|error| verbatim.ok_or(error))
     }
@@ -82,7 +94,7 @@ impl Passphrase {
     /// The normal form, then those that an earlier version may have sealed with: this file as it is, and the same
     /// passphrase from a file with a byte order mark, a final space, or decomposed accents.
     fn forms(&self) -> Vec<String> {
-        let normal = &self.normal;
+        let Ok(normal) = &self.normal else { return Vec::from_iter(self.verbatim.clone()) };
         let decomposed = DecomposingNormalizerBorrowed::new_nfd().normalize(normal).into_owned();
         let mut forms = vec![normal.clone()];
         for form in self.verbatim.clone().into_iter().chain([
@@ -99,8 +111,9 @@ impl Passphrase {
 
     /// Opens a backup of this or an earlier version.
     pub(crate) fn open(&self, backup: &Path) -> anyhow::Result<Backup> {
-        Backup::open(backup, &self.normal).or_else(|error| {
-            self.forms().iter().skip(1).find_map(|form| Backup::open(backup, form).ok()).ok_or(error)
+        self.normal().and_then(|normal| Backup::open(backup, normal)).or_else(|error| {
+            let mut earlier = self.forms().into_iter().filter(|form| self.normal.as_ref() != Ok(form));
+            earlier.find_map(|form| Backup::open(backup, &form).ok()).ok_or(error)
         })
     }
 }
@@ -135,7 +148,7 @@ mod tests {
                 "{text:?}"
             );
         }
-        assert_eq!(saved(b"first line \r\nsecond line\r\n").normal, "first line\nsecond line");
+        assert_eq!(saved(b"first line \r\nsecond line\r\n").normal().unwrap(), "first line\nsecond line");
         let short = saved("\u{feff}too short\n".as_bytes());
         assert!(short.for_sealing().is_err() && short.for_schedule().is_ok());
         assert!(saved("пароль".as_bytes()).for_sealing().is_err());
@@ -150,5 +163,18 @@ mod tests {
         saving.write_all(b"{\"files\":{}}\n").unwrap();
         saving.finish(|_| Ok(())).unwrap();
         saved(TYPED.as_bytes()).open(&path).unwrap();
+    }
+
+    #[test]
+    fn utf_16_without_a_mark_seals_nothing_and_opens_what_it_has_sealed() {
+        let bytes = Vec::from_iter("plum tree in winter".encode_utf16().flat_map(u16::to_le_bytes));
+        let unmarked = saved(&bytes);
+        assert!(unmarked.for_schedule().unwrap_err().to_string().contains("without a byte order mark"));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
+        let mut saving = Saving::begin(&path, str::from_utf8(&bytes).unwrap()).unwrap();
+        saving.write_all(b"{\"files\":{}}\n").unwrap();
+        saving.finish(|_| Ok(())).unwrap();
+        unmarked.open(&path).unwrap();
     }
 }

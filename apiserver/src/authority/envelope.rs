@@ -7,8 +7,8 @@
 use anyhow::Context;
 use aws_lc_rs::agreement::{ECDH_P256, PrivateKey, UnparsedPublicKey, agree};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::HEXLOWER;
 use litek8s_cluster::cluster_key::ClusterKey;
-use litek8s_daemon::pki::hex;
 
 const PURPOSE: &str = "envelope";
 
@@ -31,8 +31,9 @@ pub(crate) fn open(old: &ClusterKey, own: &str, envelope: &str) -> Option<String
 }
 
 fn derive(old: &ClusterKey, own: &PrivateKey, other: &[u8], ephemeral: &[u8]) -> Option<ClusterKey> {
-    let derive =
-        |shared: &[u8]| Ok(ClusterKey::of(&hex(&old.derive(PURPOSE, &[shared, ephemeral].concat()))));
+    let derive = |shared: &[u8]| {
+        Ok(ClusterKey::of(&HEXLOWER.encode(&old.derive(PURPOSE, &[shared, ephemeral].concat()))))
+    };
     agree(own, UnparsedPublicKey::new(&ECDH_P256, other), (), derive).ok()
 }
 

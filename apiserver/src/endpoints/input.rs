@@ -2,6 +2,7 @@
 //! fields, and fills in defaults. Validation follows later.
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use litek8s_cel::on_large_stack;
@@ -273,7 +274,7 @@ fn summary(body: &[u8]) -> String {
     let text = match body.first() {
         None => return "<empty>".to_owned(),
         Some(b'{') => String::from_utf8_lossy(head).into_owned(),
-        Some(_) => head.iter().map(|b| format!("{b:02x}")).collect(),
+        Some(_) => HEXLOWER.encode(head),
     };
     if body.len() > SHOWN { format!("{text} ...") } else { text }
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 
+use data_encoding::HEXLOWER;
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
-use litek8s_daemon::pki::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -64,7 +64,7 @@ impl KeyRing {
 
 /// A short name for a pod's tokens with this audience.
 pub(crate) fn pod_token_id(pod_uid: &str, audience: &str) -> String {
-    hex(&Sha256::digest(format!("{pod_uid} {audience}"))[..6])
+    HEXLOWER.encode(&Sha256::digest(format!("{pod_uid} {audience}"))[..6])
 }
 
 impl Issuer {

@@ -86,7 +86,7 @@ impl Recovery {
         let (host, machine) = (survey.host(server)?, &survey.file.machines[server]);
         let bring_restic = |index: usize| {
             let facts = survey.facts[index].as_ref().context("it is unreachable")?;
-            anyhow::Ok(join(&["bring_restic", situation.release.sum(facts.architecture)?]))
+            join(&["bring_restic", situation.release.sum(facts.architecture)?])
         };
         let mut commands = Vec::new();
         let source = match self.keeper.filter(|keeper| *keeper != server) {
@@ -110,7 +110,7 @@ impl Recovery {
         restore.extend([format!("--node-name={}", machine.name), consent.to_owned()]);
         restore.extend(machine.is_node().then(|| format!("--lost={}", machine.name)));
         restore.extend(machine.setting("data-dir").map(|directory| format!("--data-dir={directory}")));
-        commands.extend([join(&restore), join(&["discard", SNAPSHOT])]);
+        commands.extend([join(&restore)?, join(&["discard", SNAPSHOT])?]);
         Ok(commands)
     }
 
@@ -122,7 +122,7 @@ impl Recovery {
     async fn export(&self, keeper: &Host, bring_restic: String) -> Result<Vec<u8>> {
         let mut export = self.restore_command(keeper, format!("--repository={}", self.repository)).await?;
         export.push(format!("--export={CACHE}/{SNAPSHOT}"));
-        let commands = ["each".to_owned(), bring_restic, join(&["discard", SNAPSHOT]), join(&export)];
+        let commands = ["each".to_owned(), bring_restic, join(&["discard", SNAPSHOT])?, join(&export)?];
         let log = keeper.run("reading the backups", &commands).await?;
         let saved = log.lines().find_map(|line| line.strip_prefix("saved ")?.rsplit_once(" to "));
         keeper.say(format_args!("read {}", saved.map_or("the newest backup", |(backup, _)| backup)));

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
-use litek8s_daemon::{outln, pki, text};
+use data_encoding::HEXLOWER;
+use litek8s_daemon::{outln, text};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -105,7 +106,7 @@ fn is_url(location: &str) -> bool {
 }
 
 pub(crate) fn sha256(content: &[u8]) -> String {
-    pki::hex(&Sha256::digest(content))
+    HEXLOWER.encode(&Sha256::digest(content))
 }
 
 /// Whether the first version is older than the second.

@@ -96,10 +96,10 @@ impl Session {
 
     async fn start(&mut self, is_root: bool, name: &str, passwords: &Passwords) -> Result<()> {
         // The password is sent only in answer to this prompt. Otherwise the shell would read it.
-        let sudo = format!("sudo -S -p {}", quote(&format!("\n{} password\n", self.marker)));
+        let sudo = join(&["sudo", "-S", "-p", &format!("\n{} password\n", self.marker)])?;
         let sudo = if is_root { "" } else { &sudo };
-        self.send(format!("exec 2>&1; exec {sudo} sh -c {} {}\n", quote(LOADER), self.marker).as_bytes())
-            .await?;
+        let shell = join(&["sh", "-c", LOADER, &self.marker])?;
+        self.send(format!("exec 2>&1; exec {sudo} {shell}\n").as_bytes()).await?;
         for refused in 0.. {
             let mut printed = String::new();
             match self.until_marker(&mut printed).await.as_deref() {
@@ -121,8 +121,8 @@ impl Session {
     /// Calls a function of the script. If it fails, the error is what it printed.
     pub(crate) async fn call(&mut self, words: &[&str], input: &[u8]) -> Result<Reply> {
         ensure!(self.is_idle, Lost);
+        let command = BASE64_STANDARD.encode(join(words)?);
         self.is_idle = false;
-        let command = BASE64_STANDARD.encode(join(words));
         let mut output = String::new();
         let header = format!("{} {command}\n", input.len());
         let request = async {
@@ -185,14 +185,9 @@ async fn beginning_of(mut stream: impl AsyncRead + Unpin) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// One word for a POSIX shell, whatever it contains.
-fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-/// A command for a POSIX shell, with exactly these words.
-pub(crate) fn join(words: &[impl AsRef<str>]) -> String {
-    words.iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ")
+/// A command for a POSIX shell, with exactly these words. It fails if one has a NUL byte.
+pub(crate) fn join(words: &[impl AsRef<str>]) -> Result<String> {
+    Ok(shlex::try_join(words.iter().map(AsRef::as_ref))?)
 }
 
 #[cfg(test)]

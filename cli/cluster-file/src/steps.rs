@@ -161,17 +161,17 @@ impl Steps<'_, '_> {
         let (role, record) = (self.situation.role(install), self.situation.record(install.machine, facts));
         let installer = ["installer".to_owned(), record.archive.clone()];
         let mut commands =
-            vec![join(&["write_record", &unfinished_record(&record, install, facts).to_json()])];
+            vec![join(&["write_record", &unfinished_record(&record, install, facts).to_json()])?];
         if install.has_stale_data {
             let directory = facts.directories.get(&role).context("it has no data directory")?;
-            commands.push(join(&["set_aside", role.name(), directory]));
+            commands.push(join(&["set_aside", role.name(), directory])?);
         }
-        commands.push(join(&[&installer[..], &arguments(&self.situation, install, facts, server)].concat()));
+        commands.push(join(&[&installer[..], &arguments(&self.situation, install, facts, server)].concat())?);
         // An agent beside a server or witness shares its binary, and so must be restarted with it.
         if role.votes() && install.kind == Kind::Update && facts.services.contains_key(&Role::Agent) {
-            commands.push(join(&[&installer[..], &[Role::Agent.to_string()]].concat()));
+            commands.push(join(&[&installer[..], &[Role::Agent.to_string()]].concat())?);
         }
-        commands.push(join(&["write_record", &record.to_json(), role.name()]));
+        commands.push(join(&["write_record", &record.to_json(), role.name()])?);
         Ok(commands)
     }
 

@@ -259,10 +259,9 @@ fn export(path: &Path, is_powershell: bool) -> String {
     let path = path.display().to_string();
     if is_powershell {
         format!("$env:KUBECONFIG = '{}'", path.replace('\'', "''"))
-    } else if path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        format!("export KUBECONFIG={path}")
     } else {
-        format!("export KUBECONFIG='{}'", path.replace('\'', r"'\''"))
+        // Only a NUL byte cannot be quoted, and a file's path has none.
+        format!("export KUBECONFIG={}", shlex::try_quote(&path).unwrap_or_default())
     }
 }
 
@@ -273,7 +272,7 @@ mod tests {
     #[test]
     fn the_printed_command_survives_spaces_and_quotes_in_the_path() {
         assert_eq!(export(Path::new("/a/.b/c"), false), "export KUBECONFIG=/a/.b/c");
-        assert_eq!(export(Path::new("/O'Hara/A B"), false), r"export KUBECONFIG='/O'\''Hara/A B'");
+        assert_eq!(export(Path::new("/O'Hara/A B"), false), r#"export KUBECONFIG="/O'Hara/A B""#);
         assert_eq!(export(Path::new(r"C:\O'Hara\$x"), true), r"$env:KUBECONFIG = 'C:\O''Hara\$x'");
     }
 }

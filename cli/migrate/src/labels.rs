@@ -30,7 +30,7 @@ pub(crate) fn of_node(node: &Value) -> Vec<Judgement> {
     let labels: Vec<String> = labels.map(|(key, value)| quoted(&format!("{key}={value}"))).collect();
     let taints = node.spec.iter().flat_map(|spec| &spec.taints).flatten().filter(|it| is_manual(&it.key));
     let taints: Vec<String> = taints
-        .map(|it| quoted(&format!("{}={}:{}", it.key, it.value.as_deref().unwrap_or_default(), it.effect)))
+        .map(|it| format!("{}={}:{}", it.key, it.value.as_deref().unwrap_or_default(), it.effect))
         .collect();
     let mut advice = Vec::new();
     if !labels.is_empty() {
@@ -40,7 +40,7 @@ pub(crate) fn of_node(node: &Value) -> Vec<Judgement> {
     if !taints.is_empty() {
         advice.push(format!(
             "the new Node gets these taints only if you pass --node-taint {}",
-            taints.join(",")
+            quoted(&taints.join(","))
         ));
     }
     if node.labels().keys().any(|key| key.starts_with("svccontroller.k3s.cattle.io/")) {

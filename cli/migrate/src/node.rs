@@ -119,10 +119,6 @@ fn volume(volume: &PersistentVolume) -> Option<Judgement> {
 
 /// One word for a shell.
 pub(crate) fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-:=+@".contains(letter));
-    if is_plain {
-        word.to_owned()
-    } else {
-        format!("'{}'", litek8s_command::output::printable(word).replace('\'', r"'\''"))
-    }
+    // Only a NUL byte cannot be quoted, and `printable` leaves none.
+    shlex::try_quote(&litek8s_command::output::printable(word)).unwrap_or_default().into_owned()
 }

@@ -87,7 +87,8 @@ fn what_is_accepted_and_then_lost_is_named() {
         "node-role.kubernetes.io/master": "true", "svccontroller.k3s.cattle.io/enablelb": "true"}},
         "spec": {"taints": [{"key": "a", "effect": "NoSchedule"}, {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}]}});
     let text = format!("{:?}", labels::of_node(&node));
-    for words in ["node pi usb=zigbee\"", "--node-taint a=:NoSchedule\"", "--disable-loadbalancer-ports"] {
+    for words in ["node pi 'usb=zigbee'\"", "--node-taint 'a=:NoSchedule'\"", "--disable-loadbalancer-ports"]
+    {
         has(&text, words);
     }
 }

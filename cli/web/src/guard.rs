@@ -4,6 +4,7 @@
 //! of the printed address, and from then on in the `Authorization` header. It is no cookie, because browsers send those
 //! to every port of a host (RFC 6265 §8.5).
 
+use data_encoding::HEXLOWER;
 use http::uri::Authority;
 use http::{HeaderMap, Method, header};
 use subtle::ConstantTimeEq;
@@ -20,7 +21,7 @@ impl Secret {
     pub(crate) fn generate() -> anyhow::Result<Self> {
         let mut bytes = [0; 32];
         aws_lc_rs::rand::fill(&mut bytes).map_err(|_| anyhow::anyhow!("failed to get random bytes"))?;
-        Ok(Self(litek8s_daemon::pki::hex(&bytes)))
+        Ok(Self(HEXLOWER.encode(&bytes)))
     }
 
     pub(crate) fn reveal(&self) -> &str {

@@ -169,10 +169,10 @@ async fn one_file_of_k3s_sets_up_servers_and_agents() -> Result<()> {
         &[
             ("blocked", "Deployment default/san", "the volume type fc"),
             ("data", "pvc-1", IMPORT),
-            ("note", "Node s1", "node s1 disk=ssd room=attic"),
+            ("note", "Node s1", "node s1 'disk=ssd' 'room=attic'"),
             ("note", "Node n2", "disk=ssd"),
             ("note", "Node n3", "disk=ssd"),
-            ("note", "Node n2", "--node-taint only=media:NoSchedule"),
+            ("note", "Node n2", "--node-taint 'only=media:NoSchedule'"),
         ],
     )?;
 

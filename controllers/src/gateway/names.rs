@@ -1,5 +1,6 @@
 //! Names of VipRoutes.
 
+use data_encoding::HEXLOWER;
 use litek8s_crds::VipRouteSpec;
 use sha2::{Digest, Sha256};
 
@@ -16,7 +17,7 @@ pub(crate) fn route(spec: &VipRouteSpec) -> String {
     let (table, priority) = (route_table.to_string(), routing_priority.to_string());
     let parts = [&pod.namespace, &pod.name, gateway, pod_ip, node, destination_cidr, &table, &priority];
     let digest = Sha256::digest(parts.map(String::as_str).join("\n"));
-    let hash: String = digest.iter().take(HASH_BYTES).map(|byte| format!("{byte:02x}")).collect();
+    let hash = HEXLOWER.encode(&digest[..HASH_BYTES]);
     let kept: String = format!("{}-{gateway}", pod.name).chars().take(LONGEST - 2 * HASH_BYTES - 1).collect();
     format!("{}-{hash}", kept.trim_end_matches(['.', '-']))
 }

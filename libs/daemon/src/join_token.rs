@@ -10,6 +10,7 @@ mod source;
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER;
 use subtle::ConstantTimeEq;
 
 pub use source::{TokenSource, VARIABLE, hide_in_arguments};
@@ -46,7 +47,7 @@ impl JoinToken {
         let mut bytes = [0; SECRET_BYTES];
         let random = rustls::crypto::aws_lc_rs::default_provider().secure_random;
         random.fill(&mut bytes).map_err(|_| std::io::Error::other("failed to get random bytes"))?;
-        Ok(Self { ca_hash: ca_hash.to_owned(), user: user.to_owned(), secret: pki::hex(&bytes) })
+        Ok(Self { ca_hash: ca_hash.to_owned(), user: user.to_owned(), secret: HEXLOWER.encode(&bytes) })
     }
 
     /// A short token for `user`.

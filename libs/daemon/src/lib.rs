@@ -19,6 +19,7 @@ pub mod lock;
 pub mod logging;
 pub mod message;
 pub mod metrics;
+pub mod mountinfo;
 pub mod mounts;
 pub mod open_files;
 pub mod pki;

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::mountinfo::unescape;
+
 pub(crate) const MOUNTS: &str = "/proc/self/mounts";
 const FSTAB: &str = "/etc/fstab";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,11 +33,9 @@ pub async fn wait(directory: &Path) {
 
 /// The mount point and the file system's type of each entry of a table in the format of fstab(5).
 pub fn parse(table: &str) -> impl Iterator<Item = (PathBuf, &str)> {
-    const ESCAPES: [(&str, &str); 4] = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     table.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
         let mut fields = line.trim_end().split([' ', '\t']).filter(|field| !field.is_empty()).skip(1);
-        let point = ESCAPES.iter().fold(fields.next()?.to_owned(), |text, (from, to)| text.replace(from, to));
-        Some((point.into(), fields.next()?))
+        Some((unescape(fields.next()?).into(), fields.next()?))
     })
 }
 

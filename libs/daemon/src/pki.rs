@@ -10,7 +10,6 @@ mod request;
 mod serial;
 mod unverified;
 
-use std::fmt::Write;
 use std::path::PathBuf;
 
 pub use authority::{Authority, Identity, Leaf, Usage};
@@ -61,15 +60,6 @@ pub enum PkiError {
     /// The library cannot create the certificate.
     #[error("cannot make the certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-}
-
-/// Lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let written = write!(text, "{byte:02x}");
-        debug_assert!(written.is_ok(), "writing to a String cannot fail");
-        text
-    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Reads the small text files that people write, such as tokens and passphrases, in the encodings that editors and
-//! shells save them in: UTF-8 and UTF-16, with or without a byte order mark.
+//! shells save them in: UTF-8 with or without a byte order mark, and UTF-16 with one.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -48,21 +48,18 @@ pub fn read_stdin() -> io::Result<String> {
 /// Decodes a text and removes its byte order mark.
 ///
 /// # Errors
-/// When it is in another encoding, which cannot be told from its bytes.
+/// When it is in another encoding.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
-        text.ok().filter(|_| rest.is_empty())
+    // A byte order mark overrides UTF-8.
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let cause = if text.contains('\0') {
+        "it has NUL bytes, as UTF-16 without a byte order mark does"
+    } else if is_malformed {
+        "its encoding is unknown"
+    } else {
+        return Ok(text.trim_start_matches(BOM).to_owned());
     };
-    // Without a mark, UTF-16 shows in the zero half of each Latin character.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=255, 0, _, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=255, 0, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let unknown = || io::Error::new(io::ErrorKind::InvalidData, "its encoding is unknown: save it as UTF-8");
-    text.map(|text| text.trim_start_matches(BOM).to_owned()).ok_or_else(unknown)
+    Err(io::Error::new(io::ErrorKind::InvalidData, format!("{cause}: save it as UTF-8")))
 }
 
 #[cfg(test)]
@@ -72,11 +69,16 @@ mod tests {
     #[test]
     fn a_text_is_the_same_in_every_encoding() {
         let text = "Grüße 🌍\r\n";
-        for saved in [text.to_owned(), format!("{BOM}{text}")] {
-            let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [saved.as_bytes(), &little, &big] {
-                assert_eq!(decode(bytes).unwrap(), text, "{bytes:?}");
+        let marked = format!("{BOM}{text}");
+        assert_eq!(decode(text.as_bytes()).unwrap(), text);
+        assert_eq!(decode(marked.as_bytes()).unwrap(), text);
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(order));
+            assert_eq!(decode(&utf16(&marked)).unwrap(), text);
+            for unmarked in [text, "token"] {
+                assert!(
+                    decode(&utf16(unmarked)).unwrap_err().to_string().contains("without a byte order mark")
+                );
             }
         }
         for bytes in [&b"Gr\xfc\xdfe"[..], b"\xff\xfeG"] {

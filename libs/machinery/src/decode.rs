@@ -10,6 +10,7 @@ mod mend;
 mod scalars;
 mod tree;
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
 pub use crate::protobuf::{MAGIC, from_protobuf};
@@ -146,7 +147,7 @@ pub fn yaml_duplicate(bytes: &[u8], limits: &Limits) -> Option<String> {
     );
     match read {
         Err(serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location }) => {
-            let key = crate::field::quote(&key);
+            let key = quote(&key);
             Some(format!("line {}: key {key} already set in map", location.line()))
         }
         Ok(_) | Err(_) => None,
@@ -184,7 +185,7 @@ fn refuse(error: &impl ToString, deep: bool, limits: &Limits) -> DecodeError {
 
 /// The messages of strict field validation, one for each field. Unknown fields come first, as in kube-apiserver.
 pub fn strict_texts(unknown: &[String], duplicate: &[String]) -> Vec<String> {
-    let one = |what: &str, path: &String| format!("{what} field {}", crate::field::quote(path));
+    let one = |what: &str, path: &String| format!("{what} field {}", quote(path));
     let unknown = unknown.iter().map(|path| one("unknown", path));
     unknown.chain(duplicate.iter().map(|path| one("duplicate", path))).collect()
 }

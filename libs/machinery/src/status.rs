@@ -1,8 +1,9 @@
 //! The `Status` that an API server answers for a failure: HTTP codes, reasons and messages that clients match.
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::{Value, json};
 
-use crate::field::{self, FieldError, quote};
+use crate::field::{self, FieldError};
 use crate::gvk::{GroupKind, GroupResource};
 
 /// The most causes that the Status of an invalid object lists.

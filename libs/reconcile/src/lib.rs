@@ -9,4 +9,5 @@ pub mod condition;
 pub mod quantity;
 pub mod rtt;
 pub mod selector;
+pub mod strconv;
 pub mod work_queue;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use litek8s_volume::mount_table::Mount;
+use litek8s_volume::mount_table::mount_of;
 
 use crate::disk::entries;
 
@@ -13,7 +13,7 @@ pub(crate) struct Btrfs(PathBuf);
 impl Btrfs {
     /// `None` if the path is on another kind of file system. Blocks.
     pub(crate) fn of(path: &Path) -> Option<Self> {
-        let mount = Mount::of(path).ok().filter(|mount| mount.file_system == "btrfs")?;
+        let mount = mount_of(path).ok().filter(|mount| mount.file_system == "btrfs")?;
         Self::with_device(Path::new("/sys/fs/btrfs"), Path::new(&mount.source))
     }
 

@@ -95,8 +95,9 @@ pub(crate) async fn run(
         let (begun, csi_pods) = (Instant::now(), host.csi_pods());
         let group_of = |pod: &Pod| Group::of(pod, &stages, &csi_pods);
         // The unit's TimeoutStopSec cannot know the periods, because a configuration file may change them.
+        // `NotifyState::ExtendTimeoutUsec` has only 32 bits, which end at 71 minutes.
         let extension = format!("EXTEND_TIMEOUT_USEC={}", (time_limit(&stages) + EXIT_TIMEOUT).as_micros());
-        if let Err(error) = litek8s_runtime::notify_systemd(&extension) {
+        if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Custom(&extension)]) {
             tracing::warn!(%error, "failed to ask systemd for more time, so it may cut the shutdown short");
         }
         for (lowest, grace_period) in &stages {

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use data_encoding::HEXUPPER;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -113,7 +114,7 @@ impl Document {
 }
 
 fn hash(bytes: &[u8]) -> String {
-    litek8s_daemon::pki::hex(&Sha256::digest(bytes)).to_ascii_uppercase()
+    HEXUPPER.encode(&Sha256::digest(bytes))
 }
 
 fn compress(bytes: &[u8]) -> std::io::Result<Vec<u8>> {

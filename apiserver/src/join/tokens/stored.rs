@@ -9,12 +9,12 @@
 //! | `replaced-keys` | the ids of these keys |
 //! | `token.ID` | a created token: its description, its end, and a MAC of id, secret and end |
 
+use data_encoding::HEXLOWER;
 use jiff::Timestamp;
 use litek8s_cluster::cluster_key::{ClusterKey, REPLACED_KEYS};
 use litek8s_cluster::join_tokens::id_of;
 use litek8s_cluster::record::{Data, Record};
 use litek8s_daemon::join_token::JoinToken;
-use litek8s_daemon::pki::hex;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
@@ -43,7 +43,7 @@ impl Created {
 
     fn mac(&self, key: &ClusterKey, secret: &str) -> String {
         let signed = format!("{secret} {}", self.expires.as_deref().unwrap_or_default());
-        hex(&key.derive("created-token", signed.as_bytes()))
+        HEXLOWER.encode(&key.derive("created-token", signed.as_bytes()))
     }
 }
 
@@ -58,7 +58,7 @@ fn purpose(token: &JoinToken) -> String {
 }
 
 fn digest(key: &ClusterKey, token: &JoinToken) -> String {
-    hex(&key.derive(&purpose(token), format!("digest {}", token.reveal_secret()).as_bytes())[..8])
+    HEXLOWER.encode(&key.derive(&purpose(token), format!("digest {}", token.reveal_secret()).as_bytes())[..8])
 }
 
 /// Whether `token` was replaced. A server that has it in its file was away at the time.

@@ -73,7 +73,8 @@ fn the_file_is_the_same_however_an_editor_saved_it() {
     ];
     for text in texts {
         assert_eq!(read(text.as_bytes()), expected, "{text:?}");
-        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let marked = format!("\u{feff}{}", text.trim_start_matches('\u{feff}'));
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(&utf16), expected, "{text:?} in UTF-16");
     }
 }

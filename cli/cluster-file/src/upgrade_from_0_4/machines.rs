@@ -40,7 +40,7 @@ pub(super) struct Machine {
 pub(super) async fn permanent_tokens(api: &Api) -> Result<Vec<String>> {
     let files =
         ["agent-token", "server-token"].map(|name| api.facts.server_file(&format!("{name}-file"), name));
-    let call = format!("token_digests {}", crate::session::join(&files));
+    let call = format!("token_digests {}", crate::session::join(&files)?);
     let digests = api.host.call(&["eval", script(&call).as_str()]).await.context("the join tokens")?;
     Ok(digests.lines().map(str::to_owned).collect())
 }

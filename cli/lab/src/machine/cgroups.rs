@@ -8,6 +8,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use litek8s_daemon::mountinfo;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -28,12 +29,11 @@ pub(super) struct Cgroups(Vec<Hierarchy>);
 impl Cgroups {
     /// Chooses the paths, and creates nothing.
     pub(super) fn plan(name: &str) -> Result<Self> {
-        let mountinfo = fs::read("/proc/self/mountinfo")?;
+        let mounts = mountinfo::parse(fs::read("/proc/self/mountinfo")?);
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let init = fs::read_to_string("/proc/1/cgroup").unwrap_or_default();
         let top = hierarchy::top(&init, &own).filter(|top| can_be_emptied(&Path::new(ROOT).join(top)));
-        let mountinfo = String::from_utf8_lossy(&mountinfo);
-        Ok(Self(hierarchy::place(name, &mountinfo, &own, top.unwrap_or(Path::new("")))))
+        Ok(Self(hierarchy::place(name, &mounts, &own, top.unwrap_or(Path::new("")))))
     }
 
     pub(super) fn create(&self) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use litek8s_daemon::mountinfo::Mount;
 use serde::{Deserialize, Serialize};
 
 /// Where cgroups are mounted: cgroup v2 itself, or a tmpfs with one directory per hierarchy.
@@ -39,13 +40,13 @@ pub(super) fn top<'a>(init: &'a str, own: &'a str) -> Option<&'a Path> {
     (own.starts_with(top) && !top.starts_with("..")).then_some(top)
 }
 
-/// The cgroups called `name`, given the text of `/proc/self/mountinfo` and `/proc/self/cgroup`.
+/// The cgroups called `name`, given the mounts and the text of `/proc/self/cgroup`.
 ///
 /// On v1 and hybrid hosts they lie below the caller's own, whose limits then hold for the node. On v2 a cgroup with
 /// processes cannot give controllers to its children, so the node's lies below `top`.
-pub(super) fn place(name: &str, mountinfo: &str, own: &str, top: &Path) -> Vec<Hierarchy> {
+pub(super) fn place(name: &str, mounts: &[Mount], own: &str, top: &Path) -> Vec<Hierarchy> {
     let mut found: Vec<Hierarchy> = Vec::new();
-    for hierarchy in mountinfo.lines().filter_map(|line| place_in(name, line, own, top)) {
+    for hierarchy in mounts.iter().filter_map(|mount| place_in(name, mount, own, top)) {
         // A later mount hides an earlier one.
         found.retain(|earlier| earlier.mount_point != hierarchy.mount_point);
         found.push(hierarchy);
@@ -53,19 +54,15 @@ pub(super) fn place(name: &str, mountinfo: &str, own: &str, top: &Path) -> Vec<H
     found
 }
 
-fn place_in(name: &str, mount: &str, own: &str, top: &Path) -> Option<Hierarchy> {
-    // proc_pid_mountinfo(5): ID PARENT DEVICE ROOT MOUNT_POINT … - TYPE SOURCE SUPER_OPTIONS
-    let (head, tail) = mount.split_once(" - ")?;
-    let (mut head, mut tail) = (head.split(' '), tail.split(' '));
-    let (root, mount_point) = (head.nth(3)?, Path::new(head.next()?));
-    let (file_system, super_options) = (tail.next()?, tail.nth(1)?);
+fn place_in(name: &str, mount: &Mount, own: &str, top: &Path) -> Option<Hierarchy> {
+    let Mount { root, point: mount_point, file_system, super_options, .. } = mount;
     let unified = mount_point == Path::new(ROOT);
     if !unified && mount_point.parent() != Some(Path::new(ROOT)) {
         return None;
     }
     // cgroups(7): ID:CONTROLLERS:PATH, without controllers for v2.
     let mut memberships = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let (options, path) = memberships.find(|(controllers, _)| match file_system {
+    let (options, path) = memberships.find(|(controllers, _)| match file_system.as_str() {
         "cgroup" => controllers.split(',').all(|one| super_options.split(',').any(|option| option == one)),
         "cgroup2" => controllers.is_empty(),
         _ => false,
@@ -85,7 +82,10 @@ mod tests {
 
     fn places(mountinfo: &str, own: &str) -> Vec<String> {
         let text = |one: Hierarchy| format!("{} {} {}", one.file_system, one.options, one.cgroup.display());
-        place("node", mountinfo, own, Path::new("")).into_iter().map(text).collect()
+        place("node", &litek8s_daemon::mountinfo::parse(mountinfo), own, Path::new(""))
+            .into_iter()
+            .map(text)
+            .collect()
     }
 
     #[test]

@@ -25,8 +25,8 @@ fn it_is_the_same_in_every_encoding_and_with_any_line_ends() {
     let expected = read(RELEASED.as_bytes()).unwrap();
     let windows = format!("{}{}", text::BOM, RELEASED.replace('\n', "\r\n"));
     let little = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
-    let unmarked = Vec::from_iter(RELEASED.encode_utf16().flat_map(u16::to_be_bytes));
-    for bytes in [windows.as_bytes(), &little, &unmarked] {
+    let big = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_be_bytes));
+    for bytes in [windows.as_bytes(), &little, &big] {
         assert!(read(bytes).unwrap() == expected);
     }
 }

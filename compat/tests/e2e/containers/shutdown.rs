@@ -107,7 +107,7 @@ async fn shuts_down(name: &str, seconds: u32, needed: u32) -> Result<()> {
         for _ in 0..100 {
             let length = systemd.recv(&mut buffer)?;
             if let Some(value) = std::str::from_utf8(&buffer[..length])?.strip_prefix(prefix) {
-                return Ok(value.to_owned());
+                return Ok(value.trim_end().to_owned());
             }
         }
         anyhow::bail!("systemd did not get {prefix}")

@@ -1,5 +1,6 @@
 //! Names of VipAddresses, and label values for names that are too long for a label.
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 /// The longest label value that Kubernetes allows.
@@ -26,14 +27,9 @@ pub(crate) fn label(name: &str) -> String {
         return name.to_owned();
     }
     let digest = Sha256::digest(name.as_bytes());
-    let hash: String =
-        digest.iter().flat_map(|byte| [byte >> 4, byte & 15]).take(HASH_DIGITS).map(hexadecimal).collect();
+    let hash = HEXLOWER.encode(&digest[..HASH_DIGITS / 2]);
     let kept: String = name.chars().take(LABEL_LENGTH - HASH_DIGITS - 1).collect();
     format!("{}-{hash}", kept.trim_end_matches(['.', '-', '_']))
-}
-
-fn hexadecimal(nibble: u8) -> char {
-    char::from_digit(u32::from(nibble), 16).unwrap_or('0')
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::{PkiError, hex};
+use super::PkiError;
 
 /// The characters in a line of PEM (RFC 7468).
 const PEM_LINE: usize = 64;
@@ -64,7 +65,7 @@ pub(super) fn pem_of_der(der: &[u8]) -> String {
 
 /// The SHA-256 of a certificate in DER, in lower-case hexadecimal.
 pub fn sha256_fingerprint(der: &[u8]) -> String {
-    hex(&Sha256::digest(der))
+    HEXLOWER.encode(&Sha256::digest(der))
 }
 
 /// Reads the first certificate of a PEM text.

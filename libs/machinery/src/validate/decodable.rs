@@ -1,6 +1,7 @@
 //! Whether a value can be decoded into a built-in type at all: checks the JSON type of every field.
 
 use base64::DecodeError;
+use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
 use crate::field::Path;
@@ -97,11 +98,10 @@ fn scalar(schema: &Schema, text: &str) -> Option<String> {
     if matches!(schema.wire, Wire::Time | Wire::MicroTime) {
         let micro = schema.wire == Wire::MicroTime;
         let layout = if micro { "2006-01-02T15:04:05.000000Z07:00" } else { "2006-01-02T15:04:05Z07:00" };
-        return (!is_time(text, micro))
-            .then(|| format!("parsing time {} as {layout:?}", crate::field::quote(text)));
+        return (!is_time(text, micro)).then(|| format!("parsing time {} as {layout:?}", quote(text)));
     }
     if schema.wire == Wire::Duration && crate::duration::parse(text).is_none() {
-        return Some(format!("time: invalid duration {}", crate::field::quote(text)));
+        return Some(format!("time: invalid duration {}", quote(text)));
     }
     if schema.wire != Wire::Bytes || crate::decode::base64_len(text).is_some() {
         return None;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::{Number, Value};
 
 use super::{format, full};
@@ -211,7 +212,7 @@ fn junctors(limits: &Constraints, value: &Value, path: &Path<'_>, errors: &mut V
         inner
     };
     let valid = |schema: &Schema| wrong(schema).is_empty();
-    let name = crate::field::quote(&dotted(path));
+    let name = quote(&dotted(path));
     let mut refuse = |text: String| errors.push(FieldError::invalid("<nil>", "", text));
     let mut nested = Vec::new();
     let fits = match limits.any_of.as_slice() {

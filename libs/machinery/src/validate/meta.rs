@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
 use super::Field;
@@ -197,7 +198,7 @@ pub fn object_meta_update(new: &Value, old: &Value, rules: &MetaRules) -> Vec<Fi
         let (before, after) = (list(old), list(new));
         let before: BTreeSet<&str> = before.iter().filter_map(Value::as_str).collect();
         let added = after.iter().filter_map(Value::as_str).filter(|name| !before.contains(name));
-        let quoted: Vec<String> = added.map(crate::field::quote).collect();
+        let quoted: Vec<String> = added.map(quote).collect();
         if !quoted.is_empty() {
             let detail = format!(
                 "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{}}}",

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use aws_lc_rs::digest::{Context, SHA256, SHA384, SHA512};
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +43,7 @@ impl Digest {
 
     /// The digits without the algorithm.
     pub fn hex(&self) -> String {
-        self.0[..self.1.bytes()].iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&self.0[..self.1.bytes()])
     }
 
     /// For content that is to be compared with this digest.
@@ -54,13 +55,8 @@ impl Digest {
     pub(crate) fn from_hex(hex: &str) -> Option<Self> {
         let known = [Algorithm::Sha256, Algorithm::Sha384, Algorithm::Sha512];
         let algorithm = known.into_iter().find(|it| hex.len() == 2 * it.bytes())?;
-        if !hex.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
-            return None;
-        }
         let mut bytes = [0; 64];
-        for (index, byte) in bytes[..algorithm.bytes()].iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&hex[2 * index..2 * index + 2], 16).ok()?;
-        }
+        HEXLOWER.decode_mut(hex.as_bytes(), &mut bytes[..algorithm.bytes()]).ok()?;
         Some(Self(bytes, algorithm))
     }
 

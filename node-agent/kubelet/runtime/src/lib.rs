@@ -37,7 +37,6 @@ mod lease_timer;
 mod oci;
 mod protocol;
 mod sysctl;
-mod systemd;
 mod unprivileged;
 
 pub use apparmor::AppArmor;
@@ -54,4 +53,3 @@ pub use spec::{
     Seccomp, Signal, User,
 };
 pub use status::{ContainerStatus, DiskUsage, Exit, NodeStats, SandboxStats, SandboxStatus, Usage};
-pub use systemd::notify_systemd;

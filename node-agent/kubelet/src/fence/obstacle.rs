@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kube::ResourceExt;
+use litek8s_daemon::mountinfo::{self, Mount};
 use litek8s_protocol::fence::{ANNOTATION_FENCE, is_replaceable};
 
 use crate::host::Host;
@@ -73,11 +74,11 @@ pub(super) async fn shared_paths(
 ) -> Result<Vec<PathBuf>, Obstacle> {
     let (persistent, mounted) = (volumes.objects().persistent_volumes().await, volumes.mounted());
     let attached = host.plugins.as_ref().map(|plugins| plugins.csi.attached(uid(pod))).unwrap_or_default();
-    let table = tokio::fs::read("/proc/self/mountinfo").await.unwrap_or_default();
+    let table = mountinfo::parse(tokio::fs::read("/proc/self/mountinfo").await.unwrap_or_default());
     let mut paths = Vec::new();
     for name in shared_volumes(pod, &persistent)? {
         let Some(path) = mounted.get(name).map(|volume| volume.path.clone()) else { continue };
-        if !attached.contains(&path) && is_on_own_device(&String::from_utf8_lossy(&table), uid(pod), &path) {
+        if !attached.contains(&path) && is_on_own_device(&table, uid(pod), &path) {
             return Err(Obstacle::NotDetachable(name.to_owned()));
         }
         paths.push(path);
@@ -114,16 +115,16 @@ fn shared_volumes<'a>(
     Ok(shared)
 }
 
-/// Whether the whole file system of a block device is mounted at `path`, by proc_pid_mountinfo(5). The kernel writes to
-/// that even without a process, at the latest when it is unmounted.
-fn is_on_own_device(table: &str, pod_uid: &str, path: &Path) -> bool {
-    // What comes before the pod's directory may have links and escaped characters.
+/// Whether the whole file system of a block device is mounted at `path`. The kernel writes to that even without a
+/// process, at the latest when it is unmounted.
+fn is_on_own_device(table: &[Mount], pod_uid: &str, path: &Path) -> bool {
+    // What comes before the pod's directory may have links.
     let in_pod: PathBuf = path.iter().skip_while(|part| *part != pod_uid).collect();
-    table.lines().filter_map(|line| line.split_once(" - ")).any(|(mount, file_system)| {
-        let (mut fields, source) = (mount.split(' ').skip(3), file_system.split(' ').nth(1));
-        fields.next() == Some("/")
-            && fields.next().is_some_and(|point| Path::new(point).ends_with(&in_pod))
-            && source.is_some_and(|source| source.starts_with("/dev/") && source != "/dev/fuse")
+    table.iter().any(|Mount { root, point, source, .. }| {
+        root == Path::new("/")
+            && point.ends_with(&in_pod)
+            && source.starts_with("/dev/")
+            && source != "/dev/fuse"
     })
 }
 
@@ -168,7 +169,7 @@ mod tests {
 3 1 0:50 / /my\\040root/u1/export rw - nfs4 nas:/data rw
 4 1 8:1 /srv /my\\040root/u1/directory rw - ext4 /dev/sda1 rw";
         let found = ["disk", "export", "directory"]
-            .map(|name| is_on_own_device(table, "u1", &Path::new("/link/u1").join(name)));
+            .map(|name| is_on_own_device(&mountinfo::parse(table), "u1", &Path::new("/link/u1").join(name)));
         assert_eq!(found, [true, false, false]);
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use aws_lc_rs::digest::{Context, SHA256};
+use data_encoding::HEXLOWER;
 use litek8s_command::output::describe_size;
-use litek8s_daemon::pki::hex;
 use litek8s_daemon::{files, mounts};
 use litek8s_protocol::local_path::is_absolute;
 use serde::Serialize;
@@ -104,7 +104,7 @@ impl Folder {
         check_room(&self.0, size, kind == DATA)?;
         let mut random = [0; 32];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
-        let (path, wanted) = (self.0.join(DRAFTS).join(hex(&random)), self.file(kind, id));
+        let (path, wanted) = (self.0.join(DRAFTS).join(HEXLOWER.encode(&random)), self.file(kind, id));
         for directory in [parent(&path), &self.0.join(kind), parent(&wanted)] {
             match fs::DirBuilder::new().mode(files::PRIVATE_DIRECTORY).create(directory) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
@@ -142,7 +142,7 @@ impl Draft {
 
     /// When this succeeds, content and name survive a power cut.
     pub(super) fn publish(self) -> io::Result<()> {
-        if !self.wanted.ends_with(hex(self.hash.clone().finish().as_ref())) {
+        if !self.wanted.ends_with(HEXLOWER.encode(self.hash.clone().finish().as_ref())) {
             return Err(io::Error::new(ErrorKind::InvalidData, "the content does not match its name"));
         }
         self.file.sync_all()?;

@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use data_encoding::HEXLOWER;
 use litek8s_daemon::connections::{Limiter, Limits};
-use litek8s_daemon::pki::hex;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -121,7 +121,7 @@ async fn another_node_only_adds_whole_files_and_learns_why_it_cannot() {
     shell(root.path(), "", "mkdir repo; touch repo/config").await;
     let writer = granted("n2", append(&path)).await.unwrap();
     let reader = granted("n2", Purpose::ReadRepository { path: path.display().to_string() }).await.unwrap();
-    let id = hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, b"rows").as_ref());
+    let id = HEXLOWER.encode(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, b"rows").as_ref());
     for (ticket, line, body, expected) in [
         (&reader, "POST /data/ID", "rows", 403),
         (&writer, "POST /data/ID", "row", 400),

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use litek8s_daemon::pki::{hex, sha256_fingerprint};
+use data_encoding::HEXLOWER;
+use litek8s_daemon::pki::sha256_fingerprint;
 use litek8s_protocol::peer::Grant;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ impl Tickets {
         let mut random = [0; 32];
         aws_lc_rs::rand::fill(&mut random)
             .map_err(|_| anyhow!("the system's random number generator failed"))?;
-        let (token, mut table) = (hex(&random), self.valid(now));
+        let (token, mut table) = (HEXLOWER.encode(&random), self.valid(now));
         let oldest = table.iter().min_by_key(|(_, (_, used))| *used).map(|(digest, _)| digest.clone());
         if let Some(oldest) = oldest.filter(|_| table.len() >= MAX_TICKETS) {
             table.remove(&oldest);

@@ -1,13 +1,13 @@
 //! The downward API: fields and resources of a pod as text, for variables and files.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};
 use kube::ResourceExt;
 use litek8s_podspec::quantity::{millis, units};
 use litek8s_podspec::{CPU, Resources, container_limits, container_requests};
+use litek8s_reconcile::strconv::quote;
 
 use super::{PodContext, namespace, pod_spec};
 
@@ -35,26 +35,9 @@ pub(crate) fn field(pod: &Pod, context: &PodContext, path: &str) -> Result<Strin
     })
 }
 
-/// Sorted lines of `key="value"`, without a final line break.
+/// Sorted lines of `key="value"`, without a final line break. Readers of these files use `strconv.Unquote`.
 fn lines(map: &BTreeMap<String, String>) -> String {
     map.iter().map(|(key, value)| format!("{key}={}", quote(value))).collect::<Vec<_>>().join("\n")
-}
-
-/// Quotes as Go's `%q` does, since readers of these files use `strconv.Unquote`.
-fn quote(text: &str) -> String {
-    let mut quoted = String::from('"');
-    for character in text.chars() {
-        let code = u32::from(character);
-        let _ = match "\x07\x08\x0c\n\r\t\x0b\"\\".find(character) {
-            Some(index) => write!(quoted, "\\{}", &"abfnrtv\"\\"[index..=index]),
-            None if character.is_ascii_control() => write!(quoted, "\\x{code:02x}"),
-            None if character.is_control() || (character.is_whitespace() && character != ' ') => {
-                write!(quoted, "\\u{code:04x}")
-            }
-            None => quoted.write_char(character),
-        };
-    }
-    quoted + "\""
 }
 
 /// The value of a `resourceFieldRef`, rounded up. Without a `containerName` it is about `own`.
@@ -109,11 +92,6 @@ mod tests {
             assert_eq!(field(&pod(json!({})), &context(), path).unwrap(), value);
         }
         assert!(field(&pod(json!({})), &context(), "spec.containers").is_err());
-    }
-
-    #[test]
-    fn values_are_quoted_as_go_quotes_them() {
-        assert_eq!(quote("a \"b\"\\\n\t\0\x7f\u{a0}é'"), r#""a \"b\"\\\n\t\x00\x7f\u00a0é'""#);
     }
 
     #[test]

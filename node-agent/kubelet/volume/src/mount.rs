@@ -15,7 +15,7 @@ use rustix::mount::{
 use crate::directory;
 use crate::error::{Context, DiskError};
 use crate::fs_group::FsGroup;
-use crate::mount_table::Mount;
+use crate::mount_table::mount_of;
 use crate::walk::{open_child, open_directory, open_parent, proc_path};
 
 /// Whether something is mounted at `path`. It does not ask that file system, whose server may be away.
@@ -135,7 +135,7 @@ pub fn make_shared(path: &Path) -> Result<bool, DiskError> {
 }
 
 fn is_shared(path: &Path) -> io::Result<bool> {
-    match Mount::of(path) {
+    match mount_of(path) {
         // The table leaves out the mount that holds the root of a chroot.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         found => Ok(found?.is_shared),

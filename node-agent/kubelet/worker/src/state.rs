@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use data_encoding::HEXLOWER;
 use k8s_openapi::api::core::v1::{ContainerStatus, LinuxContainerUser, Pod, ResourceRequirements};
 use k8s_openapi::jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -164,10 +165,7 @@ pub(crate) struct Stop {
 
 /// The ID of one run of a container: 64 hexadecimal digits, as log shippers expect.
 pub fn container_id(pod_uid: &str, container: &str, restart_count: i32) -> String {
-    Sha256::digest(format!("{pod_uid}/{container}/{restart_count}"))
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(&Sha256::digest(format!("{pod_uid}/{container}/{restart_count}")))
 }
 
 impl PodState {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
 use super::placement::toleration;
 use super::volume::relative_path;
 use super::{Checks, container};
-use crate::field::quote;
 use crate::validate::Field;
 
 pub(super) const CHECKS: Checks = &[("pod-annotations", of_pod), ("pod-template", of_template)];

@@ -1,5 +1,7 @@
 //! The kinds that have only a rule or two: ConfigMaps, Secrets, Namespaces, disruption budgets and APIServices.
 
+use litek8s_reconcile::strconv::quote;
+
 use super::Checks;
 use super::event::has_time;
 use crate::resource::NameRule;
@@ -92,7 +94,7 @@ fn api_service(service: Field) {
         (service.get("metadata.name"), service.get("spec.group"), service.get("spec.version"));
     let wanted = format!("{}.{}", version.str(), group.str());
     if name.str() != wanted {
-        name.invalid(format!("must be `spec.version+\".\"+spec.group`: {}", crate::field::quote(&wanted)));
+        name.invalid(format!("must be `spec.version+\".\"+spec.group`: {}", quote(&wanted)));
     }
     if !group.is_empty() {
         group.name(NameRule::Subdomain);

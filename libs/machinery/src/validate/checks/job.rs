@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
 use super::Checks;
 use super::workload::selects_template;
-use crate::field::{FieldError, quote};
+use crate::field::FieldError;
 use crate::resource::NameRule;
 use crate::validate::{Field, is_dns_label, name_errors};
 

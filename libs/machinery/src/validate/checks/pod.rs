@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
 use super::address::ip;
 use super::{Checks, container};
-use crate::field::quote;
 use crate::resource::NameRule;
 use crate::validate::{Field, is_dns_subdomain, name_errors};
 

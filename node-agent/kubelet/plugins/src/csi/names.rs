@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -29,7 +30,7 @@ impl VolumeId {
 }
 
 pub(crate) fn sha256(text: &str) -> String {
-    litek8s_daemon::pki::hex(&Sha256::digest(text))
+    HEXLOWER.encode(&Sha256::digest(text))
 }
 
 /// The API allows no other names. The node's disk does not rely on that.

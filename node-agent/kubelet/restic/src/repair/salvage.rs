@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
+use data_encoding::HEXLOWER;
 use litek8s_protocol::backup::{Failure, Reason};
 use rustix::io::Errno;
 use serde::Deserialize;
@@ -134,8 +135,8 @@ fn replace<'a>(
         append(&header)?;
         append(&u32::try_from(header.len()).map_err(io::Error::other)?.to_le_bytes())?;
         new.sync_all()?;
-        let id: Vec<String> = hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-        rename_durably(&draft, &pack_path(folder, &id.concat()))?;
+        let id = HEXLOWER.encode(hash.finish().as_ref());
+        rename_durably(&draft, &pack_path(folder, &id))?;
     }
     // `restic repair packs` gives its copies the same name.
     rename_durably(&path, &originals.join(format!("pack-{pack}")))
@@ -158,10 +159,8 @@ impl Blob {
         let uncompressed = self.uncompressed_length.filter(|length| *length > 0);
         let mut entry = vec![u8::from(self.type_ == "tree") + 2 * u8::from(uncompressed.is_some())];
         entry.extend([self.length].into_iter().chain(uncompressed).flat_map(u32::to_le_bytes));
-        for at in (0..64).step_by(2) {
-            let digits = self.id.get(at..at + 2).unwrap_or_default();
-            entry.push(u8::from_str_radix(digits, 16).map_err(io::Error::other)?);
-        }
+        let id = HEXLOWER.decode(self.id.as_bytes()).ok().filter(|id| id.len() == 32);
+        entry.extend(id.ok_or_else(|| io::Error::other("the ID of a blob is not 64 hexadecimal digits"))?);
         Ok(entry)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use litek8s_daemon::mountinfo;
 use rustix::mount::{MountPropagationFlags, mount_change};
 
 use crate::error::{Context, Result, RuntimeError};
@@ -13,15 +14,16 @@ pub(super) fn ensure_propagation(mount: &Mount) -> Result<()> {
         return Ok(());
     }
     let (source, table) = (mount.source.canonicalize().at("resolve", &mount.source)?, read()?);
-    if tagged(&table, &source, "shared:").is_some() {
+    let around = nearest(&table, &source);
+    if around.is_some_and(|around| around.is_shared) {
         return Ok(());
     }
     // The root of a container is a slave. It passes on the mounts of the container's host, but the node's own mounts
     // only once it is shared too. That sends nothing back to the host.
     if mount.propagation == Propagation::HostToContainer
-        && let Some(point) = tagged(&table, &source, "master:")
+        && let Some(mountinfo::Mount { point, is_slave: true, .. }) = around
     {
-        return mount_change(&point, MountPropagationFlags::SHARED).at("share", &point);
+        return mount_change(point, MountPropagationFlags::SHARED).at("share", point);
     }
     Err(RuntimeError::Invalid(format!(
         "mounts cannot propagate from {}, which is not on a shared mount: run `mount --make-rshared /` on the node",
@@ -37,7 +39,7 @@ pub(super) fn read_only_submounts(mounts: &[Mount]) -> Result<Vec<Mount>> {
             (mount.source.canonicalize().at("resolve", &mount.source)?, normalize(&mount.destination));
         let nested = mounts.iter().map(|other| normalize(&other.destination));
         let nested: Vec<PathBuf> = nested.filter(|other| other.starts_with(&top) && *other != top).collect();
-        for (point, _) in entries(&read()?) {
+        for mountinfo::Mount { point, .. } in read()? {
             let Ok(destination) = point.strip_prefix(&source).map(|relative| top.join(relative)) else {
                 continue;
             };
@@ -55,25 +57,16 @@ pub(super) fn read_only_submounts(mounts: &[Mount]) -> Result<Vec<Mount>> {
     Ok(submounts)
 }
 
-fn read() -> Result<String> {
-    let table = std::fs::read("/proc/self/mountinfo").context("read the mount table")?;
-    Ok(String::from_utf8_lossy(&table).into_owned())
+fn read() -> Result<Vec<mountinfo::Mount>> {
+    std::fs::read("/proc/self/mountinfo").map(mountinfo::parse).context("read the mount table")
 }
 
-/// The mount points, with their options and optional fields.
-fn entries(table: &str) -> impl Iterator<Item = (PathBuf, Vec<&str>)> {
-    table.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(4).take_while(|field| *field != "-");
-        let point = fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n");
-        Some((point.replace("\\134", "\\").into(), fields.collect()))
-    })
-}
-
-/// The mount point of the mount that contains `path`, if that has an optional field that starts with `tag`.
-fn tagged(table: &str, path: &Path, tag: &str) -> Option<PathBuf> {
-    let around = entries(table).filter(|(point, _)| path.starts_with(point));
-    let (point, fields) = around.max_by_key(|(point, _)| point.as_os_str().len())?;
-    fields.iter().any(|field| field.starts_with(tag)).then_some(point)
+/// The mount that contains `path`.
+fn nearest<'a>(table: &'a [mountinfo::Mount], path: &Path) -> Option<&'a mountinfo::Mount> {
+    table
+        .iter()
+        .filter(|mount| path.starts_with(&mount.point))
+        .max_by_key(|mount| mount.point.as_os_str().len())
 }
 
 /// An absolute path without `.` and `..`.
@@ -97,7 +90,9 @@ mod tests {
     fn the_nearest_mount_decides_about_propagation() {
         let table =
             "1 0 8:1 / / rw shared:1 - ext4 /dev/a rw\n2 1 8:2 / /my\\040data rw - ext4 shared:x rw\n";
-        assert_eq!(tagged(table, Path::new("/my database"), "shared:"), Some("/".into()));
-        assert_eq!(tagged(table, Path::new("/my data/x"), "shared:"), None);
+        let table = mountinfo::parse(table);
+        let found = |path| nearest(&table, Path::new(path)).map(|mount| (mount.id, mount.is_shared));
+        assert_eq!(found("/my database"), Some((1, true)));
+        assert_eq!(found("/my data/x"), Some((2, false)));
     }
 }

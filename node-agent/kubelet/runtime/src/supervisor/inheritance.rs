@@ -97,7 +97,7 @@ pub(super) fn leave_session() -> Result<()> {
 
 /// Tells systemd that the socket listens (sd_notify(3)), so that an agent ordered after this unit finds it.
 pub(super) fn notify_ready() {
-    if let Err(error) = crate::notify_systemd("READY=1") {
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         eprintln!("litek8s: failed to notify systemd: {error}");
     }
 }
