@@ -311,12 +311,13 @@ fix: ## Rewrite what verify would refuse and a tool can mend
 	@scripts/fix.sh
 
 .PHONY: bench
-bench: ## Measure against the targets, results in bench/results/
+bench: ## Measure, and rewrite docs/reference/results.md: BENCH_ARGS="--part vip" selects a part
 	@scripts/tools.sh bench
 	@scripts/tools.sh machines
 	@scripts/tools.sh engines
 	@cargo build --profile dist --locked -p litek8s -p litek8s-bench
 	@scripts/bench.sh "$$(scripts/target-dir.sh)/dist" $(BENCH_ARGS)
+	@python3 bench/results_page.py
 
 .PHONY: tools
 tools: ## Bring pinned kubectl, Helm and the Debian tools into place

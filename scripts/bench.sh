@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the benchmarks on a built binary: bench.sh DIRECTORY [--part NAME]... [flags of litek8s-bench]
-# Without any --part, all parts run.
+# Runs the benchmarks on a built binary: bench.sh DIRECTORY [--part NAME]... [flags]
+# Without any --part, all parts run. The flags go to litek8s-bench if it runs, and else to the named programs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$PWD/.tools/bin:$PATH"
@@ -15,6 +15,7 @@ declare -A programs=(
     [cluster]=bench/cluster/cluster.py
     [daily-use]=bench/daily-use/daily_use.py
     [dev-in-docker]=bench/cluster/dev_in_docker.py
+    [disturbances]=bench/outages/disturbances.py
     [doctor]=bench/cluster/doctor.py
     [fencing]=bench/outages/fencing.py
     [first-pod]=bench/pods/first_pod.py
@@ -48,7 +49,8 @@ done
 if [ ${#parts[@]} != 0 ] || [ ${#own[@]} = 0 ]; then
     "$built/litek8s-bench" --binary "$built/litek8s" "${parts[@]}" "${flags[@]}"
     [ ${#parts[@]} != 0 ] || own=("${!programs[@]}")
+    flags=()
 fi
 for part in "${own[@]}"; do
-    PYTHONPATH=bench/pods:compat:compat/upstream python3 "${programs[$part]}" "$built/litek8s"
+    PYTHONPATH=bench/pods:compat:compat/upstream python3 "${programs[$part]}" "$built/litek8s" "${flags[@]}"
 done

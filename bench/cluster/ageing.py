@@ -1,4 +1,7 @@
-"""Measures what a control plane still holds after Jobs, namespaces and definitions came and went. Writes ageing.md."""
+"""What a control plane still holds after five rounds, each of which creates and deletes ten namespaces with a Job, a
+Service, a policy and a CustomResourceDefinition. Two simulated nodes report the pods. The heap is the anonymous
+proportional set size of the server with its monitoring, or of etcd and upstream's three programs.
+"""
 
 import argparse
 import contextlib
@@ -9,13 +12,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from ageing_nodes import IMAGE, NODES, Nodes
+from ageing_nodes import IMAGE, Nodes
 from cluster_server import Server
 from harness.client import Client, Json
 from harness.cluster import scratch_directory
 from harness.processes import mebibytes, processes
 from harness.programs import BUSYBOX, TOOLS
-from harness.report import HEADER, parse_options, row, write_result
+from harness.report import UPSTREAM, Row, Table, parse_options, write_result
 from harness.upstream_cluster import Settings, UpstreamCluster
 from harness.waiting import eventually, wait_for
 
@@ -23,7 +26,6 @@ DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 ROUNDS, APPLICATIONS = 5, 10
 # In seconds: after the start and after a round; after the last round; the most that a round may take.
 PAUSE, QUIET, TIMEOUT = 12, 600, 1800
-LIMIT_MIB = 60
 GROUP = "example.org"
 
 
@@ -102,27 +104,15 @@ def measure(kubeconfig: Path, pods: int) -> list[float]:
     return [*figures, sum(GROUP in line for line in series)]
 
 
-def compare(binary: Path, pods: int) -> list[str]:
+def compare(binary: Path, pods: int) -> Table:
     with ThreadPoolExecutor() as threads, contextlib.ExitStack() as cleanup:
         upstream = UpstreamCluster(Settings(), BUSYBOX, scratch_directory(cleanup), cleanup)
         ours = Server(binary, scratch_directory(cleanup), cleanup, grace_period=3600)
         runs = [threads.submit(measure, cluster.kubeconfig, pods) for cluster in (ours, upstream)]
         start, *rounds, quiet, series = map(list, zip(*(run.result() for run in runs), strict=True))
-    return [
-        f"{ROUNDS} rounds, each of which creates and deletes {APPLICATIONS} namespaces with a Job, a Service, a policy",
-        f"and a definition. {NODES} simulated nodes report the pods. The heap is the anonymous PSS of the server with",
-        "its monitoring; upstream's is that of etcd, kube-apiserver, kube-controller-manager and kube-scheduler.",
-        "",
-        *HEADER,
-        row("heap at the start", " MiB", start),
-        *(
-            row(f"heap {PAUSE} s after {pods // ROUNDS * number:,} Job pods", " MiB", pair)
-            for number, pair in enumerate(rounds, 1)
-        ),
-        row(f"heap after {QUIET // 60} quiet minutes", " MiB", quiet, limit=LIMIT_MIB),
-        row("series of deleted kinds", "", series, limit=0),
-        "",
-    ]
+    rows = [Row(f"heap after {pods // ROUNDS * n:,} Job pods", "MiB", pair) for n, pair in enumerate(rounds, 1)]
+    rows.append(Row(f"heap after {QUIET // 60} quiet minutes", "MiB", quiet))
+    return Table(UPSTREAM, [Row("heap at the start", "MiB", start), *rows, Row("series of deleted kinds", "", series)])
 
 
 def main() -> None:

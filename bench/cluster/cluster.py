@@ -1,4 +1,16 @@
-"""Measures one server with a cluster of simulated nodes, and with a tenth of it. Writes cluster.md."""
+"""One server with simulated nodes of 30 pods each, on the same machine. CPU time and memory are the server's alone. The
+small cluster's figures are medians of six runs, and the large one runs once.
+
+Each node has a connection on which it watches its own pods, reports them ready, ends them, and renews its Lease every 5
+s. The nodes use the administrator's certificate, so the node authorizer is not measured. All pods are in one namespace,
+a policy isolates them, and the large Deployment has a VIP.
+
+Each phase ends when all pods run, and statuses and EndpointSlices say so. The first creates a DaemonSet, one Deployment
+with a tenth of the pods, and one of 26 pods for each node, each Deployment with a Service. In the rollout, the
+DaemonSet, the large Deployment and a tenth of the small ones get a new image. Then 2 % of the nodes stop; once they are
+`Unknown`, the clock starts and they are tainted `out-of-service`. Last, the server is killed and started, and when all
+nodes watch again, a Deployment gets one more pod.
+"""
 
 import argparse
 import asyncio
@@ -17,19 +29,18 @@ from cluster_node import RENEWAL, Node
 from cluster_server import Server
 from harness.async_client import AsyncClient
 from harness.client import Client
-from harness.report import cells, header, parse_options, write_result
+from harness.report import Row, Table, parse_options, write_result
 
 APPS = "/apis/apps/v1/namespaces/default"
 SUITE = "/apis/netwrangler.dev/v1"
 OLD, NEW = "registry.example/app:1", "registry.example/app:2"
 # Each node stands for thirty pods: one of the DaemonSet, some of the large Deployment, and a small Deployment.
 LARGE, SMALL = 3, 26
-LIMIT = 12
 TIMEOUT = 900
 # The small cluster's phases take a second or two and vary by a third, so it runs this often before and after the large.
 SMALL_RUNS = 3
-# Seconds and the server's processor seconds of each phase, and its memory, by the text of the row.
-Figures = dict[str, float]
+# Seconds and the server's processor seconds of each phase, and its memory, by the text and unit of the row.
+Figures = dict[tuple[str, str], float]
 
 
 def workload(name: str, **spec: Any) -> Any:
@@ -73,7 +84,7 @@ class Simulation:
         began, cpu = time.monotonic(), self.server.cpu_seconds()
         yield
         took, used = time.monotonic() - began, self.server.cpu_seconds() - cpu
-        self.figures |= {f"{name}: time (s)": took, f"{name}: processor time (s)": used}
+        self.figures |= {(name, "s"): took, (f"{name}: CPU time", "s"): used}
         print(f"{self.size} nodes, {name}: {took:.1f} s, {used:.1f} s of processor time", file=sys.stderr)
 
     async def settle(self, new: int) -> None:
@@ -164,7 +175,7 @@ class Simulation:
         async def are_back() -> bool:
             return all(node.watches > before for node, before in zip(self.nodes, watches, strict=True))
 
-        self.figures["peak memory (MiB)"] = self.server.peak_mib()
+        self.figures["peak memory", "MiB"] = self.server.peak_mib()
         async with self.phase("restart"):
             self.server.crash_and_start()
             self.admin.close()
@@ -173,7 +184,7 @@ class Simulation:
             self.replicas[name] += 1
             await self.admin.send("PATCH", f"{APPS}/deployments/{name}", {"spec": {"replicas": self.replicas[name]}})
             await self.settle(new=updated + len(self.nodes))
-        self.figures["peak memory after the restart (MiB)"] = self.server.peak_mib()
+        self.figures["peak memory after the restart", "MiB"] = self.server.peak_mib()
 
 
 async def until(server: Server, what: str, holds: Callable[[], Awaitable[bool]]) -> None:
@@ -211,19 +222,10 @@ def compare(binary: Path, sizes: tuple[int, int]) -> tuple[Figures, Figures]:
     return {what: statistics.median(run[what] for run in runs) for what in large}, large
 
 
-def report(sizes: tuple[int, int], small: Figures, large: Figures) -> list[str]:
+def report(sizes: tuple[int, int], small: Figures, large: Figures) -> Table:
     pods = 1 + LARGE + SMALL
-    lines = [
-        "The simulated nodes run on the same machine; processor time and memory are the server's alone.",
-        f"The small cluster's figures are medians of {2 * SMALL_RUNS} runs, half of them after the large one.",
-        "",
-        *header("what", *(f"{size} nodes, {size * pods:,} pods" for size in sizes), "ratio"),
-    ]
-    for what in sorted(small, key=lambda what: "memory" in what):
-        ratio = large[what] / small[what]
-        figures = f"{small[what]:.2f}", f"{large[what]:.2f}", f"{ratio:.1f}×"
-        lines.append(cells(what, *figures, f"≤ {LIMIT}×", met=ratio <= LIMIT))
-    return [*lines, ""]
+    rows = [Row(*row, [small[row], large[row]]) for row in sorted(small, key=lambda row: "MiB" in row)]
+    return Table([f"{size} nodes, {size * pods:,} pods" for size in sizes], rows)
 
 
 def main() -> None:

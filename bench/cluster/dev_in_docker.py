@@ -1,4 +1,10 @@
-"""Compares a user's dev cluster in Docker with one that root starts directly. Writes dev-in-docker.md."""
+"""A user runs `litek8s dev up` through Docker, with the image already loaded, and root runs it directly on the same
+host. They take turns five times. The cluster has one server and three nodes. Memory is the anonymous proportional set
+size of every process that `up` has added, after 30 idle seconds.
+
+Through Docker, that includes the port forwarder, the container's init, its shim and Docker's port proxies. Docker's own
+daemons and Docker Desktop's virtual machine are not counted.
+"""
 
 import os
 import time
@@ -11,12 +17,11 @@ from harness.cluster import scratch_directory
 from harness.engine import ENGINES, Docker, node_image
 from harness.processes import mebibytes
 from harness.programs import Word
-from harness.report import cells, header, main, ratio_row
+from harness.report import Row, Table, main
 
 ROUNDS = int(os.environ.get("ROUNDS", 5))
 # Seconds between the end of `up` and the reading of the memory.
 IDLE = int(os.environ.get("IDLE", 30))
-MOST_EXTRA_SECONDS, MOST_MEMORY_RATIO = 5, 1.2
 
 
 @dataclass(frozen=True)
@@ -47,7 +52,7 @@ def start_and_idle(engine: Docker, program: Word, as_user: bool) -> Run:
     return run
 
 
-def measure(binary: Path) -> list[str]:
+def measure(binary: Path) -> Table:
     with ExitStack() as cleanup:
         _, archive = node_image(binary, scratch_directory(cleanup))
         engine = Docker(cleanup)
@@ -58,21 +63,12 @@ def measure(binary: Path) -> list[str]:
         ways: list[tuple[Word, bool]] = [("litek8s", True), (binary, False)]
         rounds = [[start_and_idle(engine, *way) for way in ways] for _ in range(ROUNDS)]
     sides = list(zip(*rounds, strict=True))
-    in_docker, direct = (median(run.seconds for run in side) for side in sides)
-    extra = in_docker - direct
-    figures = f"{in_docker:.1f} s", f"{direct:.1f} s", f"{extra:+.1f} s", f"≤ +{MOST_EXTRA_SECONDS} s"
-    ours, base = (median(run.cluster_mebibytes for run in side) for side in sides)
-    daemons = median(run.engine_mebibytes for run in sides[0])
-    return [
-        '`make bench BENCH_ARGS="--part dev-in-docker"` follows [this method](../README.md#a-dev-cluster-in-docker).',
-        f"Both sides ran the same binary, of the profile `{binary.parent.name}`. Docker is {version}.",
-        f"Each figure is the median of {ROUNDS} rounds.",
-        *("", *header("what", "through Docker", "as root", "difference")),
-        cells("`dev up`, with the image present", *figures, met=extra <= MOST_EXTRA_SECONDS),
-        ratio_row("memory of the idle cluster", "MiB", ours, base, MOST_MEMORY_RATIO),
-        cells("dockerd and containerd, which are not counted", f"{daemons:.0f} MiB", "–", "–", "–"),
-        "",
+    rows = [
+        Row("`dev up`", "s", [median(run.seconds for run in side) for side in sides]),
+        Row("memory of the idle cluster", "MiB", [median(run.cluster_mebibytes for run in side) for side in sides]),
+        Row("dockerd and containerd, which are not counted", "MiB", [median(run.engine_mebibytes for run in sides[0])]),
     ]
+    return Table(["through Docker", "as root"], rows, [f"Docker is {version}."])
 
 
 if __name__ == "__main__":

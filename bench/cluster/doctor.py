@@ -1,4 +1,8 @@
-"""Times `litek8s doctor` on real nodes, and on two sizes of the simulated cluster. Writes doctor.md."""
+"""`litek8s doctor` runs five times with its probes on three nodes with the samples of `make up`, and five times right
+after one is switched off. The last rows are of simulated nodes, which it does not probe. Figures are medians.
+
+No run on the healthy cluster may have a finding, and each later one must name the dead node first.
+"""
 
 import asyncio
 import json
@@ -10,12 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from cluster import LIMIT, Simulation
+from cluster import Simulation
 from cluster_server import Server
 from harness.client import Json
 from harness.cluster import DevCluster, scratch_directory
 from harness.programs import ROOT, TOOLS
-from harness.report import RATIO_HEADER, cells, main, ratio_row
+from harness.report import Row, Table, main
 from harness.waiting import eventually, expect
 
 ROUNDS = int(os.environ.get("ROUNDS", 5))
@@ -41,11 +45,7 @@ def doctor(binary: Path, kubeconfig: Path) -> Run:
     return Run(seconds, int(done.stderr.split()[-1]) / 1024, json.loads(done.stdout)["findings"])
 
 
-def limit_row(what: str, seconds: float, limit: int) -> str:
-    return cells(what, f"{seconds:.2f} s", "–", "–", f"≤ {limit} s", met=seconds <= limit)
-
-
-def on_real_nodes(binary: Path) -> list[str]:
+def on_real_nodes(binary: Path) -> list[Row]:
     with ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("nodes: 3", image=NGINX)
         samples = ROOT / "docs/samples"
@@ -62,7 +62,7 @@ def on_real_nodes(binary: Path) -> list[str]:
         healthy = median(timed(None) for _ in range(ROUNDS))
         cluster.set_power("node-3", on=False)
         dead = max(timed("Node node-3") for _ in range(ROUNDS))
-    return [limit_row("three healthy nodes", healthy, 3), limit_row("one of them dead, the slowest run", dead, 6)]
+    return [Row("three healthy nodes", "s", [healthy]), Row("one of them dead, the slowest run", "s", [dead])]
 
 
 async def on_simulated_nodes(binary: Path, size: int) -> tuple[float, float]:
@@ -78,17 +78,12 @@ async def on_simulated_nodes(binary: Path, size: int) -> tuple[float, float]:
     return median(run.seconds for run in runs), median(run.mebibytes for run in runs)
 
 
-def measure(binary: Path) -> list[str]:
-    real = on_real_nodes(binary)
-    small, large = (asyncio.run(on_simulated_nodes(binary, size)) for size in (NODES, 10 * NODES))
-    pods = f"{300 * NODES:,} pods against {30 * NODES:,}"
-    return [
-        '`make bench BENCH_ARGS="--part doctor"` follows [this method](../README.md#doctor).',
-        *("", *RATIO_HEADER, *real),
-        ratio_row(f"{pods}: time", "s", large[0], small[0], LIMIT),
-        ratio_row(f"{pods}: peak memory", "MiB", large[1], small[1], LIMIT),
-        "",
-    ]
+def measure(binary: Path) -> Table:
+    rows = on_real_nodes(binary)
+    for size in (NODES, 10 * NODES):
+        seconds, memory = asyncio.run(on_simulated_nodes(binary, size))
+        rows += [Row(f"{30 * size:,} pods", "s", [seconds]), Row("… peak memory", "MiB", [memory])]
+    return Table(["result"], rows)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,11 @@
-"""Times `litek8s cluster apply` when it adds two agents to a server, and when it adds ten. Writes install-agents.md."""
+"""How long `litek8s cluster apply` takes to add agents to a server until they are ready, as the median of three runs.
+The release is already uploaded. The machines are namespaces with systemd and sshd, so the first row limits each agent's
+CPU as if it had its own.
+
+The agents are behind a home router. Each round installs a server, lists the agents in the cluster file, and runs
+`--dry-run`, which uploads the release. The clock then runs for `--yes`, which checks all machines again. On a host with
+fewer cores than machines, the second row mostly shows how long the host needs to unpack the release ten times.
+"""
 
 import argparse
 import json
@@ -12,26 +19,13 @@ from harness.cluster import scratch_directory
 from harness.fleet import HOME, INTERNET, Fleet
 from harness.machine import Machine
 from harness.release import write_release
-from harness.report import header, parse_options, ratio_row, write_result
+from harness.report import Row, Table, parse_options, write_result
 from harness.waiting import expect
 
-ROUNDS, FEW, MANY, LIMIT = int(os.environ.get("ROUNDS", 3)), 2, 10, 2
+ROUNDS, FEW, MANY = int(os.environ.get("ROUNDS", 3)), 2, 10
 # Of one core. A quarter of the host is left for the laptop and the server.
 SHARE = min(1, 0.75 * len(os.sched_getaffinity(0)) / MANY)
 PERIOD_MICROSECONDS = 100_000
-
-METHOD = f"""## Method
-
-`make bench BENCH_ARGS="--part install-agents"`. The machines are namespaces with systemd and sshd, and the agents are
-behind a home router. Each round installs a server, lists the agents in the cluster file, and runs
-`litek8s cluster apply --dry-run`, which uploads the release. The clock then runs for `litek8s cluster apply --yes`,
-which checks all machines again, installs the agents, and waits until they are ready. The figures are medians of
-{ROUNDS} runs.
-
-Real machines have their own processors, but these share the host's. In the first row, each agent's machine is therefore
-limited to {SHARE:.2f} cores, so that ten of them fit beside each other. In the second row they are not limited. On a
-host with fewer cores than machines, that row mostly shows how long the host needs to unpack the release ten times.
-"""
 
 
 def limit_processor(machine: Machine) -> None:
@@ -70,15 +64,15 @@ def measure(binary: Path, release: Path, count: int, is_limited: bool) -> float:
         return seconds
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     rows = []
     with ExitStack() as cleanup:
         release = scratch_directory(cleanup) / "dist"
         write_release(binary, release)
         for what, is_limited in ((f"each machine has {SHARE:.2f} cores", True), ("they share all cores", False)):
             many, few = (median(measure(binary, release, n, is_limited) for _ in range(ROUNDS)) for n in (MANY, FEW))
-            rows.append(ratio_row(what, "s", many, few, LIMIT))
-    return ["", *header("processors", f"{MANY} agents", f"{FEW} agents", "ratio"), *rows, "", METHOD]
+            rows.append(Row(what, "s", [many, few]))
+    return Table([f"{MANY} agents", f"{FEW} agents"], rows)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,12 @@
-"""What a node does all day: pulls, streams, logs and probes. Writes daily-use.md; asserts no speed."""
+"""Streams, logs, pulls and probes on a whole cluster of one node. Each side runs alone, and the times include kubectl.
+"40 ms away" delays the packets between server and node. Figures are medians of five rounds, or three for pulls and
+probes.
+
+The server is on the client's loopback. Upstream's kubelet does not authenticate its API server. The delayed line is a
+pair of TUN devices, which loses nothing and has no rate limit. A log line has 55 bytes. A pull lasts from `kubectl
+create` until the pod is ready; its registry is on the node's loopback, and each image has two new layers in gzip. Each
+probed pod has an HTTP and an exec probe every 5 s, and the CPU time includes the control plane.
+"""
 
 import contextlib
 import os
@@ -16,7 +24,7 @@ from harness.cluster import Cluster, DevCluster
 from harness.image import configuration
 from harness.objects import busybox, manifest
 from harness.programs import CONTAINERD, KUBELET, run
-from harness.report import HEADER, main, row
+from harness.report import UPSTREAM, Row, Table, main
 from harness.upstream_cluster import SERVER, upstream_with_defaults
 from harness.waiting import eventually, expect
 from pull_cases import BASE, OCI, document, gzipped
@@ -34,7 +42,6 @@ PROBED_PODS, PROBE_PERIOD = 20, 5
 REGISTRY = Listener(5000, address="127.0.0.1")
 # Below /usr: many small files, and a few large ones.
 LAYERS = (["include", "share/perl"], ["lib/gcc"])
-TARGETS = {f"{MEGABYTES} MB by port-forward": 1.5}
 
 # A row, and one sample of it in milliseconds.
 Samples = Iterator[tuple[str, float]]
@@ -156,20 +163,15 @@ def measure(binary: Path | None, images: Repositories) -> dict[str, float]:
     return {name: median(samples) for name, samples in rows.items()}
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     names = [f"app-{number}" for number in range(FEWER_ROUNDS)]
     images: Repositories = {name: (push_image(name), Request.serve) for name in names}
     # Upstream's comes last, since it takes this process into a network of its own.
     ours, theirs = measure(binary, images), measure(None, images)
     kubelet, containerd = run(KUBELET, "--version").strip(), run(CONTAINERD, "--version").split()[2]
     kubectl = run("kubectl", "version", "--client").split()[2]
-    return [
-        f"Upstream is {kubelet} with containerd {containerd}. The client is kubectl {kubectl}.",
-        '`make bench BENCH_ARGS="--part daily-use"` follows [this method](../README.md#daily-use).',
-        *("", *HEADER),
-        *(row(name, " ms", [ours[name], theirs[name]], factor=TARGETS.get(name, 1)) for name in ours),
-        "",
-    ]
+    note = f"Upstream is {kubelet} with containerd {containerd}. The client is kubectl {kubectl}."
+    return Table(UPSTREAM, [Row(name, "ms", [ours[name], theirs[name]]) for name in ours], [note])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,6 @@
-"""What notifications cost an idle server, and how soon they report a dead node. See bench/README.md."""
+"""Two idle clusters like those of `rest` run side by side for ten minutes, and one sends notifications and a heartbeat
+to ntfy with the default settings. Then each Deployment is restarted, and a node is switched off.
+"""
 
 import contextlib
 import json
@@ -10,7 +12,7 @@ from typing import Any
 
 from harness.cluster import DevCluster
 from harness.programs import BUSYBOX, TOOLS, run
-from harness.report import RATIO_HEADER, cells, main, ratio_row
+from harness.report import Row, Table, main
 from harness.waiting import eventually, expect, wait_for
 from rest import check_pods, cpu_seconds, deploy
 
@@ -45,7 +47,7 @@ def turn_on(cluster: DevCluster, cleanup: contextlib.ExitStack) -> None:
         run(cluster.binary, "notify", "add", kind, "--kubeconfig", cluster.kubeconfig, stdin=f"http://{ADDRESS}/{path}")
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     with contextlib.ExitStack() as cleanup:
         notifying, plain = start(binary, cleanup, "notify"), start(binary, cleanup, "plain")
         turn_on(notifying, cleanup)
@@ -69,15 +71,12 @@ def compare(binary: Path) -> list[str]:
         told = wait_for("the report", lambda: received(notifying, "phone")[1 + false_alarms :], 900, interval=1)
         delay = time.monotonic() - began
         expect("node-2" in told[0]["title"], told)
-    return [
-        f"All settings are the defaults. The window is {WINDOW} s.",
-        '`make bench BENCH_ARGS="--part notifications"` follows [this method](../README.md#notifications).',
-        *("", *RATIO_HEADER),
-        ratio_row("an idle server's processor time, against one without notifications", "%", with_them, without, 1.25),
-        cells("messages while idle and during five rollouts", str(false_alarms), "", "", "0", met=false_alarms == 0),
-        cells("from a node's power cut to its message", f"{delay:.0f} s", "", "", "≤ 300 s", met=delay <= 300),
-        "",
+    rows = [
+        Row("an idle server's CPU time, of one core", "%", [with_them, without]),
+        Row("messages while idle and during five rollouts", "", [false_alarms]),
+        Row("from a node's power cut to its message", "s", [delay]),
     ]
+    return Table(["with notifications", "without"], rows)
 
 
 if __name__ == "__main__":

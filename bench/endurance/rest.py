@@ -1,4 +1,11 @@
-"""What an idle cluster costs: a home's line, a server's disk, processor time and memory. See bench/README.md."""
+"""Idle clusters with 20 sleeping pods, five Services and a NetworkPolicy are measured for two minutes. litek8s has a
+public server and two homes, or a server in each of those sites. It also runs a VIP, the mesh and monitoring. Upstream
+has none of these, enforces no policy, and always has one server.
+
+The three clusters run side by side. The traffic is that of the busier home's port of the switch: IP bytes in both
+directions, scaled to 30 days. A store has an ext4 loop device to itself, whose written sectors count. Memory is the
+anonymous proportional set size. A node is all its processes but the pods' own.
+"""
 
 import contextlib
 import json
@@ -17,7 +24,7 @@ from harness.cluster import Cluster, DevCluster, scratch_directory
 from harness.objects import busybox, ingress_policy, manifest
 from harness.processes import mebibytes, processes, runs_busybox
 from harness.programs import BUSYBOX, KUBELET, TOOLS, run
-from harness.report import HEADER, main, row
+from harness.report import UPSTREAM, Row, Table, main
 from harness.upstream_cluster import DEFAULTS, UpstreamCluster
 from harness.waiting import eventually, expect
 
@@ -194,7 +201,7 @@ def measure(binary: Path, started: threading.Barrier, name: str) -> Result:
         return Result(usage, server, node, side.leader())
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     """The clusters run side by side, each from a process of its own."""
     with multiprocessing.Manager() as manager, ProcessPoolExecutor(len(SIDES)) as pool:
         barrier = manager.Barrier(len(SIDES))
@@ -214,23 +221,21 @@ def compare(binary: Path) -> list[str]:
     def disk(of: Result) -> float:
         return of.usage.disk_bytes * DAY / 1e6
 
-    return [
-        f"Upstream is {run(KUBELET, '--version').strip()} with one etcd, and has no mesh, monitoring or VIP.",
-        f"Of the three servers, `{three.leader}` led; `server` is the public one. The window is {WINDOW} s.",
-        '`make bench BENCH_ARGS="--part rest"` follows [this method](../README.md#at-rest).',
-        *("", *HEADER),
-        row("a home's line in a month, one server", " GB", pair(line), limit=3),
-        row("the same with three servers", " GB", pair(line, three), limit=25),
-        row("a server's writes to its disk in a day", " MB", pair(disk), factor=4),
-        row("the same with three servers", " MB", pair(disk, three)),
-        row("a server's processor time, of one core", " %", pair(lambda of: 100 * of.usage.server_cpu)),
-        row("the same with three servers", " %", pair(lambda of: 100 * of.usage.server_cpu, three)),
-        row("a server's anonymous memory", " MiB", pair(lambda of: of.server_mib)),
-        row("the same with three servers", " MiB", pair(lambda of: of.server_mib, three)),
-        row("a node's processor time, of one core", " %", pair(lambda of: 100 * of.usage.node_cpu)),
-        row("a node's anonymous memory", " MiB", pair(lambda of: of.node_mib)),
-        "",
+    rows = [
+        Row("a home's internet traffic in a month", "GB", pair(line)),
+        Row("… with three servers", "GB", pair(line, three)),
+        Row("a server's writes to its disk in a day", "MB", pair(disk)),
+        Row("… with three servers", "MB", pair(disk, three)),
+        Row("a server's CPU time, of one core", "%", pair(lambda of: 100 * of.usage.server_cpu)),
+        Row("… with three servers", "%", pair(lambda of: 100 * of.usage.server_cpu, three)),
+        Row("a server's anonymous memory", "MiB", pair(lambda of: of.server_mib)),
+        Row("… with three servers", "MiB", pair(lambda of: of.server_mib, three)),
+        Row("a node's CPU time, of one core", "%", pair(lambda of: 100 * of.usage.node_cpu)),
+        Row("a node's anonymous memory", "MiB", pair(lambda of: of.node_mib)),
     ]
+    upstream_note = f"Upstream is {run(KUBELET, '--version').strip()}."
+    leader_note = f"The leader of three was {'public' if three.leader == 'server' else 'in a home'}."
+    return Table(UPSTREAM, rows, [upstream_note, leader_note])
 
 
 if __name__ == "__main__":

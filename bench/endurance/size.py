@@ -1,4 +1,10 @@
-"""Counts the bytes that a server sends when a node dies, among real and among simulated agents. Writes size.md."""
+"""The bytes that a server sends to its agents, in one run. Each phase of the real agents lasts at least 15 s. Simulated
+agents only watch the Nodes, renew a Lease and report the death. Upstream is kube-apiserver with litek8s' mesh
+controller.
+
+Real agents have no pods and no relay, and their phases include the cost at rest. Simulated agents have the Node of a
+real one, send an agent's headers, apply the deltas, use HTTP/1.1, and send no probes.
+"""
 
 import argparse
 import asyncio
@@ -16,7 +22,7 @@ from harness.client import Client, Json
 from harness.cluster import DevCluster, scratch_directory
 from harness.hosts import leave_network
 from harness.programs import TOOLS, run
-from harness.report import HEADER, cells, number, parse_options, row, write_result
+from harness.report import UPSTREAM, Row, Table, parse_options, write_result
 from harness.servers import Servers, free_ports
 from harness.waiting import TIMEOUT, eventually, wait_for
 from size_agent import NODES, ROUTES, Agent, headers
@@ -27,8 +33,6 @@ WINDOW = 15
 QUIET = 3
 # The simulated agents connect from here, so that the bytes for the controllers and the observer do not count.
 AGENTS = "127.0.0.2"
-# The sizes that have a target, and its MB for a death.
-REAL, SIMULATED = (30, 6), (250, 300)
 
 
 def routes(nodes: list[Json]) -> dict[str, dict[str, str]]:
@@ -155,37 +159,23 @@ def measure_simulated(binary: Path, size: int, model: Json, is_upstream: bool) -
         return figures
 
 
-def compare(binary: Path, real: int, simulated: int) -> list[str]:
+def compare(binary: Path, real: int, simulated: int) -> Table:
     figures, model = measure_real(binary, real)
     print(figures, file=sys.stderr)
     leave_network()
     rule = f"type filter hook output priority 0; ip daddr {AGENTS} counter name agents;"
     run("nft", f"table ip bench {{ counter agents {{}}; chain sent {{ {rule} }}; }}")
     lists, deaths = zip(*(measure_simulated(binary, simulated, model, x) for x in (False, True)), strict=True)
-    lines = [
-        f"The build is `{binary.parent.name}`. Each figure is one run, and counts the bytes that the server sends.",
-        f"Real agents have no pods and no relay. Each of their phases lasts at least {WINDOW} s, and includes the cost "
-        "at rest. Upstream has no mesh, so these rows have no counterpart.",
-        "Simulated agents have the Node of a real one. They list and watch the Nodes with an agent's headers, apply "
-        "the deltas, renew a Lease and report the death, by HTTP/1.1. They have no other watches and send no probes.",
-        "Upstream is kube-apiserver with the same agents and `litek8s controllers --mesh true`.",
-        "",
-        *HEADER,
-    ]
-    for name, sent in figures.items():
-        limit = REAL[1] if (name, real) == ("a death", REAL[0]) else None
-        target, met = (f"≤ {limit} MB", sent <= limit) if limit else ("–", None)
-        lines.append(cells(f"{real} real agents: {name}", f"{number(sent)} MB", "–", "–", target, met=met))
-    limit = SIMULATED[1] if simulated == SIMULATED[0] else None
-    lines.append(row(f"{simulated} simulated agents: a death", " MB", list(deaths), limit=limit))
-    lines.append(row(f"{simulated} simulated agents: all list the Nodes", " MB", list(lists)))
-    return [*lines, ""]
+    rows = [Row(f"{real} real agents: {name}", "MB", [sent]) for name, sent in figures.items()]
+    rows.append(Row(f"{simulated} simulated agents: a death", "MB", deaths))
+    rows.append(Row(f"{simulated} simulated agents: all list the Nodes", "MB", lists))
+    return Table(UPSTREAM, rows)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--real", type=int, default=REAL[0], help="the number of real agents, 3 to 64")
-    parser.add_argument("--simulated", type=int, default=SIMULATED[0], help="that of simulated ones, 3 to 255")
+    parser.add_argument("--real", type=int, default=30, help="the number of real agents, 3 to 64")
+    parser.add_argument("--simulated", type=int, default=250, help="that of simulated ones, 3 to 255")
     options = parse_options(parser)
     if not (3 <= options.real <= 64 and 3 <= options.simulated <= 255):
         sys.exit("--real must be 3 to 64, and --simulated 3 to 255: the pod network has room for no more")

@@ -1,4 +1,8 @@
-"""Times `litek8s migrate check` on two sizes of a generated Flux repository. Writes migrate-check.md."""
+"""`litek8s migrate check` reads a generated Flux repository of two sizes. Each application has five files, one build by
+kubectl and one release of a local chart. Figures are medians of three runs. Memory is the peak of the largest process.
+
+Every object must be counted as working.
+"""
 
 import argparse
 import json
@@ -10,13 +14,12 @@ from pathlib import Path
 from statistics import median
 
 from harness.client import Json
-from harness.report import RATIO_HEADER, parse_options, ratio_row, write_result
+from harness.report import Row, Table, parse_options, write_result
 from harness.waiting import expect
 
 ROUNDS = int(os.environ.get("ROUNDS", 3))
 # Of the smaller repository. Each has five files.
 APPLICATIONS = int(os.environ.get("APPLICATIONS", 30))
-LIMIT = 12
 SOURCE = {"kind": "GitRepository", "name": "lab"}
 DEPLOYMENT = """
 apiVersion: apps/v1
@@ -83,17 +86,11 @@ def medians(binary: Path, size: int) -> list[float]:
         return [median(column) for column in zip(*(check(binary, root, size) for _ in range(ROUNDS)), strict=True)]
 
 
-def measure(binary: Path) -> list[str]:
-    small, large = medians(binary, APPLICATIONS), medians(binary, 10 * APPLICATIONS)
-    files = f"{50 * APPLICATIONS:,} files against {5 * APPLICATIONS:,}"
-    rows = enumerate([("time", "s"), ("processor time", "s"), ("peak memory", "MiB")])
-    return [
-        '`make bench BENCH_ARGS="--part migrate-check"` follows [this method](../README.md#migrate-check).',
-        f"Build: `{binary.parent.name}`. Rounds: {ROUNDS}.",
-        *("", *RATIO_HEADER),
-        *(ratio_row(f"{files}: {what}", unit, large[at], small[at], LIMIT) for at, (what, unit) in rows),
-        "",
-    ]
+def measure(binary: Path) -> Table:
+    sizes = APPLICATIONS, 10 * APPLICATIONS
+    seconds, cpu, memory = zip(*(medians(binary, size) for size in sizes), strict=True)
+    rows = [Row("time", "s", seconds), Row("CPU time", "s", cpu), Row("peak memory", "MiB", memory)]
+    return Table([f"{5 * size:,} files" for size in sizes], rows)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,8 @@
-"""When a fenced pod with an attached volume answers after its node died, and what a silence costs it."""
+"""A Deployment with `litek8s.dev/fence` serves a file from an attached volume of the tests' CSI driver, to the client
+of `outages`. Each of five rounds switches the pod's node off, and then pauses the server. Upstream has one round.
+
+Upstream's node loses its links, and its volume is a directory instead of an ext4 image.
+"""
 
 import contextlib
 import os
@@ -11,7 +15,7 @@ from pathlib import Path
 
 from harness.cluster import Cluster, DevCluster, scratch_directory
 from harness.programs import ROOT, TOOLS, run
-from harness.report import cells, header, main
+from harness.report import Row, Table, Value, main
 from harness.upstream_cluster import DEFAULTS, UpstreamCluster
 from harness.waiting import expect, wait_for
 from outage_client import MAX_WAIT, Target, asking
@@ -82,23 +86,16 @@ def upstream(_: Path, cleanup: contextlib.ExitStack) -> Iterator[Round]:
     yield {"death": death(cluster, deploy(cluster, "directory"))}
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     # Upstream's cluster takes over the network namespace of its process.
     with ProcessPoolExecutor(2) as pool:
         figures, peer = pool.map(measure, [ours, upstream], [binary] * 2)
-    shown = {name: (f"{statistics.median(each):.1f} s", f"{max(each):.1f} s") for name, each in figures.items()}
-    worst, [theirs] = max(figures["death"]), peer["death"]
-    over = "over " if theirs >= LIMIT else ""
-    against = f"{over}{theirs:.0f} s", f"{over}{theirs / worst:.1f}×", "worst ≤ 45 s, ≥ 8×"
-    event = "a fenced pod with an attached volume answers after its node died"
-    return [
-        f"{ROUNDS} rounds, and one upstream. [The method](../README.md#fencing).",
-        "",
-        *header("event", "p50", "worst", "upstream", "ratio"),
-        cells(event, *shown.pop("death"), *against, met=worst <= 45 and theirs >= 8 * worst),
-        *(cells(f"its outage if the server is silent for {name}", *row, *"–––") for name, row in shown.items()),
-        "",
-    ]
+    shown = {name: (statistics.median(each), max(each)) for name, each in figures.items()}
+    [seconds] = peer["death"]
+    theirs: Value = seconds if seconds < LIMIT else f"over {LIMIT} s"
+    rows = [Row("the pod answers after its node died", "s", [*shown.pop("death"), theirs])]
+    rows += [Row(f"its outage if the server is silent for {name}", "s", pair) for name, pair in shown.items()]
+    return Table(["median", "worst", "upstream"], rows)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,24 @@
-"""What a client sees when a node dies, a home loses its line, or a home boots without it. See bench/README.md."""
+"""A client sends ten requests a second, each on a new connection and with 1 s for its answer. A figure is the time from
+the event to the last failed request. A second client keeps connections open, and reconnects only after a reset. The
+node that dies has one of three replicas, a single replica and the VIP. Upstream is Kubernetes 1.34, and all settings
+are the defaults.
+
+A round begins when all replicas answer, and ends after 5 s without a failure. The four clusters run side by side. The
+second client has a byte echoed ten times a second on six connections to each address except Traefik's. Its figure is
+the longest wait for an echo. A connection that still hangs 60 s after the other client is served again is "over 60 s".
+
+The cluster in which a node dies has a server and three nodes. A pod asks the cluster IPs, and a machine outside asks
+the VIP, a live node's port, and Traefik 3.7 on that node. Upstream has no VIP, and its node loses its links. It removes
+the endpoints after about 50 s, as Traefik's row shows. Through kube-proxy, single requests fail for up to 120 s more,
+because conntrack keeps the unanswered connections to the dead pod, whose source ports the client uses again.
+
+The home has two nodes and its server on a cloud VM, each with a replica. A pod in the home asks the cluster IP, and a
+laptop the VIP. The internet connection is cut for 15 s, and every fifth time for 60 s. When the home boots, the time
+counts from switching the first node on.
+"""
 
 import contextlib
+import math
 import os
 import random
 import statistics
@@ -14,17 +32,24 @@ from bad_days_client import connected, duration, longest_waits
 from harness.client import condition
 from harness.cluster import Cluster, DevCluster
 from harness.programs import TRAEFIK
-from harness.report import cells, header, main
+from harness.report import Row, Table, main
 from harness.upstream_cluster import upstream_with_defaults
 from harness.waiting import eventually, expect
 from outage_client import INTERVAL, Target, asking
 
 ROUNDS = int(os.environ.get("ROUNDS", 20))
-UPSTREAM_ROUNDS = min(ROUNDS, 3)
+UPSTREAM_ROUNDS = int(os.environ.get("UPSTREAM_ROUNDS", min(ROUNDS, 3)))
 HOME = "{serversAreNodes: true, homes: [{nodes: 2}]}"
 WEB_PORT, TRAEFIK_PORT, ECHO_PORT = 30080, 30081, 30007
-# The most seconds that a client with an open connection may wait after the death of its VIP's node.
-MAX_OPEN_WAIT = 12
+EVENTS = {
+    "Traefik": "a node dies: requests through Traefik",
+    "VIP": "a node dies: requests to the VIP",
+    "cluster IP": "a node dies: requests to a cluster IP",
+    "node port": "a node dies: requests to a node port",
+    "single": "a node dies: a single stateless replica",
+    "cut": "a home loses the internet: requests there",
+    "boot": "a home boots without the internet: requests to the VIP",
+}
 
 Round = dict[str, float]
 Scenario = Callable[[Path, contextlib.ExitStack], Iterator[Round]]
@@ -59,7 +84,7 @@ def deploy(cluster: Cluster, client_node: str) -> Target:
     return Target(cluster.find_pod("client")[1], cluster.kubectl_get("service", "web")["spec"]["clusterIP"])
 
 
-def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target], traefik: bool = True) -> Iterator[Round]:
+def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target]) -> Iterator[Round]:
     """The node that dies has a replica of `web`, the only one of `single`, and the VIP."""
     cluster_ip = deploy(cluster, "node-3")
     apply(cluster, "single.yaml")
@@ -73,9 +98,8 @@ def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target], traefik: bool 
     }
     # A connection to Traefik ends on a live node, so the death does not touch it.
     echoing = dict(targets)
-    if traefik:
-        apply(cluster, "traefik.yaml", TRAEFIK=str(TRAEFIK))
-        targets["Traefik"] = Target(cluster.network("outside"), node_ip, TRAEFIK_PORT)
+    apply(cluster, "traefik.yaml", TRAEFIK=str(TRAEFIK))
+    targets["Traefik"] = Target(cluster.network("outside"), node_ip, TRAEFIK_PORT)
     for _ in range(rounds):
         await_pods(cluster, "web", 3)
         [victim] = await_pods(cluster, "single", 1)
@@ -94,7 +118,6 @@ def deaths(cluster: Cluster, rounds: int, vip: dict[str, Target], traefik: bool 
                 requests.await_served(5)
                 waits = longest_waits(connections)
         last = {name: requests.last_failure(name, died) for name in targets}
-        last["any"], waits["any"] = (max(figures[name] for name in services) for figures in (last, waits))
         yield last | {f"{name}, open": seconds for name, seconds in waits.items()}
         cluster.set_power(victim, on=True)
 
@@ -165,48 +188,26 @@ def measure(scenario: Scenario, binary: Path) -> dict[str, list[float]]:
     return figures
 
 
-def open_waits(figures: dict[str, list[float]], name: str) -> str:
-    """The median and the worst of the rounds, for the clients that keep their connection open."""
-    waits = figures.get(f"{name}, open")
-    return f"{duration(statistics.median(waits))} / {duration(max(waits))}" if waits else "–"
-
-
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     scenarios = [upstream_node_dies, node_dies, line_is_cut, home_boots]
     # The clusters mostly wait. Each has a process, because upstream's takes over the network namespace of its own.
     with ProcessPoolExecutor(len(scenarios)) as pool:
         theirs, *parts = pool.map(measure, scenarios, [binary] * len(scenarios))
     ours = {name: values for part in parts for name, values in part.items()}
 
-    def row(
-        what: str, name: str, worst: float, p50: float | None = None, factor: float | None = None, unit: str = " s"
-    ) -> str:
-        median, peer, ratio = statistics.median(ours[name]), "–", "–"
-        targets = {f"p50 ≤ {p50}{unit}": median <= p50} if p50 else {}
-        targets[f"worst ≤ {worst}{unit}"] = max(ours[name]) <= worst
-        if name in theirs:
-            upstream = statistics.median(theirs[name])
-            peer, ratio = f"{upstream:.0f}{unit}", f"{upstream / median:.0f}×"
-            targets |= {f"≥ {factor}×": upstream >= factor * median} if factor else {}
-        if name == "VIP":
-            targets[f"open ≤ {MAX_OPEN_WAIT} s"] = max(ours["VIP, open"]) <= MAX_OPEN_WAIT
-        waits = open_waits(ours, name), open_waits(theirs, name)
-        figures = [f"{value:.1f}{unit}" if unit else f"{value:g}" for value in (median, max(ours[name]))]
-        return cells(what, *figures, peer, ratio, *waits, ", ".join(targets), met=all(targets.values()))
+    def row(what: str, name: str, unit: str = "s") -> Row:
+        figures = [statistics.median(ours[name]), max(ours[name])]
+        figures += [statistics.median(theirs[name])] if name in theirs else []
+        return Row(what, unit, [duration(one) if math.isinf(one) else round(one, 1) for one in figures])
 
-    return [
-        f"{ROUNDS} rounds of each event, and {UPSTREAM_ROUNDS} upstream. [The method](../README.md#outages).",
-        "",
-        *header("event", "p50", "worst", "upstream, p50", "ratio", "an open connection waits, p50 / worst", "upstream"),
-        row("a node dies: the last failed request", "any", 4, p50=2, factor=15),
-        *(row(f"… by {way}", way, 4, p50=2) for way in ("cluster IP", "node port", "VIP")),
-        row("the same through Traefik", "Traefik", 6),
-        row("a single stateless replica answers again", "single", 15, factor=20),
-        row("a home loses its internet connection: the last failed request there", "cut", 4),
-        row("… failed requests when the connection returns", "return", 0, unit=""),
-        row("a home boots without its internet connection: the VIP answers", "boot", 5),
-        "",
-    ]
+    rows = []
+    for name, what in EVENTS.items():
+        rows.append(row(what, name))
+        if f"{name}, open" in ours:
+            rows.append(row("… an open connection waits", f"{name}, open"))
+    rows.append(row("failed requests when the internet returns", "return", unit=""))
+    note = f"Each event has {ROUNDS} rounds, and upstream has {UPSTREAM_ROUNDS}."
+    return Table(["median", "worst", "upstream, median"], rows, [note])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,8 @@
-"""Measures the time from the first start of a server that is also a node to a running pod. Asserts no speed."""
+"""A server that is also a node starts five times with an empty data directory and the pod's image. The time includes
+making the keys, joining, and the runtime's test container.
+
+A client creates one pod as soon as the server accepts it, and the clock stops when its watch shows `Running`.
+"""
 
 import statistics
 import time
@@ -6,21 +10,13 @@ from functools import partial
 from pathlib import Path
 
 from harness.programs import BUSYBOX, run
-from harness.report import cells, header, main, number
+from harness.report import Row, Table, main
 from harness.waiting import eventually, wait_for
 from pod_api import PodApi
 from pod_node import running
 from service_probe import threads_in
 
-ROUNDS, TARGET, TIMEOUT, INTERVAL = 5, 2.0, 60, 0.01
-
-METHOD = f"""## Method
-
-`make bench BENCH_ARGS="--part first-pod"`. Each of {ROUNDS} rounds starts
-`litek8s apiserver --node-dir` in new namespaces, with an empty data directory and a node's directory that has only the
-image. The time includes making the keys, joining, and the runtime's test container. A client creates one pod as soon as
-the server accepts it, and the clock stops when its watch shows the phase `Running`.
-"""
+ROUNDS, TIMEOUT, INTERVAL = 5, 60, 0.01
 
 
 def first_pod(kubeconfig: Path) -> float:
@@ -41,12 +37,10 @@ def measure(binary: Path) -> float:
         return inside.submit(first_pod, data / "admin.kubeconfig").result() - began
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     times = [measure(binary) for _ in range(ROUNDS)]
-    median = statistics.median(times)
-    figures = f"{number(median)} s", f"{number(max(times))} s", f"≤ {TARGET:g} s"
-    result = cells("from a server's first start to a running pod", *figures, met=median <= TARGET)
-    return ["", *header("what", "median", "slowest"), result, "", METHOD]
+    row = Row("from a server's first start to a running pod", "s", [statistics.median(times), max(times)])
+    return Table(["median", "longest"], [row])
 
 
 if __name__ == "__main__":

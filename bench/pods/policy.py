@@ -1,6 +1,7 @@
-"""How long a NetworkPolicy takes from its write until packets obey it, and what isolation adds to a pod's start.
+"""A NetworkPolicy changes 300 times, beside 50 others for the same pod. A change is timed from its request until a
+datagram from the other node arrives, and a pod's start until a watch shows `Running`.
 
-Usage: policy.py BINARY [--results DIRECTORY]. POLICY_SAMPLES=N makes a shorter run.
+`POLICY_SAMPLES=N` in the environment makes a shorter run.
 """
 
 import os
@@ -15,7 +16,7 @@ from harness.client import Json
 from harness.cluster import DevCluster
 from harness.hosts import inside
 from harness.objects import POLICIES, ingress_policy
-from harness.report import cells, header, main, number
+from harness.report import Row, Table, main
 from pod_api import PodApi
 
 SAMPLES = int(os.environ.get("POLICY_SAMPLES", "300"))
@@ -47,7 +48,7 @@ def start_times(api: PodApi, prefix: str, count: int) -> list[float]:
     return times
 
 
-def starts(node: DevCluster, api: PodApi) -> list[str]:
+def starts(node: DevCluster, api: PodApi) -> list[Row]:
     """The three cases take turns, so that a slow phase of the machine meets all of them."""
     cases = {"no policy": None, "isolated": ("new", "client"), "allowed by a pod of the other node": ("server", "new")}
     times: dict[str, list[float]] = {case: [] for case in cases}
@@ -59,14 +60,11 @@ def starts(node: DevCluster, api: PodApi) -> list[str]:
             times[case] += start_times(api, f"new-{turn}-{index}", max(SAMPLES // 30, 1))
             api.connect().send("DELETE", POLICIES)
     plain = statistics.median(times.pop("no policy"))
-    lines = [cells("a pod's start without policies, median", f"{number(plain)} ms", "–")]
-    for case, samples in times.items():
-        added = statistics.median(samples) - plain
-        lines.append(cells(f"added when it is {case}", f"{added:.1f} ms", "≤ 30 ms", met=added <= 30))
-    return lines
+    added = (Row(f"added when it is {case}", "ms", [statistics.median(one) - plain]) for case, one in times.items())
+    return [Row("a pod's start without policies", "ms", [plain]), *added]
 
 
-def changes(node: DevCluster, api: PodApi) -> list[str]:
+def changes(node: DevCluster, api: PodApi) -> list[Row]:
     """Each change allows another port, to which a pod of the other node sends a datagram every millisecond."""
     (address, server), (_, client) = node.find_pod("server"), node.find_pod("client")
     api.start([f"other-{index}" for index in range(OTHER_PODS)], app="other")
@@ -91,13 +89,10 @@ def changes(node: DevCluster, api: PodApi) -> list[str]:
                         raise TimeoutError(f"port {port} is not open after {TIMEOUT} s")
                 times.append((time.monotonic() - began) * 1000)
     p99 = statistics.quantiles(times, n=100, method="inclusive")[98]
-    return [
-        cells("policy written to in force, median", f"{number(statistics.median(times))} ms", "–"),
-        cells("policy written to in force, p99", f"{number(p99)} ms", "≤ 100 ms", met=p99 <= 100),
-    ]
+    return [Row("policy written to in force", "ms", [statistics.median(times), p99])]
 
 
-def measure(binary: Path) -> list[str]:
+def measure(binary: Path) -> Table:
     with ExitStack() as cleanup:
         node = DevCluster(binary, cleanup).up("nodes: 2")
         api = PodApi(node.kubeconfig)
@@ -108,16 +103,7 @@ def measure(binary: Path) -> list[str]:
         node.kubectl("uncordon", "node-2")
         api.start(["client"], app="client")
         rows = starts(node, api) + changes(node, api)
-    return [
-        "",
-        "A server and two nodes on this machine. A change is timed from its request until a datagram from "
-        f"the other node arrives, {SAMPLES} times, beside {OTHER_POLICIES} other policies for the same pod. A start is "
-        "timed from the request until a watch shows the pod Running.",
-        "",
-        *header("what", "litek8s"),
-        *rows,
-        "",
-    ]
+    return Table(["median", "p99"], rows)
 
 
 if __name__ == "__main__":

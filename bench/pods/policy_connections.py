@@ -1,4 +1,9 @@
-"""Measures a new connection to pods with few and with many allowed peers and ports. Asserts no speed."""
+"""A pod connects to server pods on its node, whose policies allow few or many pairs of peer and port. A figure is the
+median of 10,000 TCP handshakes, with Python's own time for them.
+
+The servers take turns every 100 connections. The client is allowed by the same kind of peer as all others. Before the
+measurement, each isolated server is seen to drop connections to another port.
+"""
 
 import re
 import statistics
@@ -10,20 +15,12 @@ from pathlib import Path
 from harness.client import Json
 from harness.objects import POLICIES, busybox, ingress_policy, manifest
 from harness.programs import run
-from harness.report import cells, header, main, number
+from harness.report import Row, Table, main
 from pod_api import PODS, PodApi
 from pod_node import Node, running
 from service_probe import Backend, connects, threads_in, when
 
 PORT, CLOSED_PORT, PEERS, PORTS, ROUNDS, BATCH = 8080, 8081, 300, 100, 100, 100
-
-METHOD = f"""## Method
-
-`make bench BENCH_ARGS="--part policy-connections"`. A client pod
-connects to server pods on its node, each with policies of its own, in turns of {BATCH} connections. A figure is the
-median of {ROUNDS * BATCH} TCP handshakes, with Python's own time for them. The client is allowed by the same kind of
-peer as all others. Before the measurement, each isolated server is seen to drop connections to another port.
-"""
 
 
 @dataclass
@@ -94,7 +91,7 @@ def is_isolated(backend: Backend, address: str) -> bool:
     return not connects((address, CLOSED_PORT), 0.2) and backend.is_behind((address, PORT))
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     with running(binary) as node, ExitStack() as stack:
         api = PodApi(node.kubeconfig)
         api.start(["client"], app="client")
@@ -116,13 +113,8 @@ def compare(binary: Path) -> list[str]:
             for _, address, backend, _, times in targets:
                 times += client.submit(backend.connect_time, (address, PORT), BATCH).result()
 
-    lines = ["", *header("the server allows", "a new connection", "against 10 pairs")]
-    base = statistics.median(targets[0][4])
-    for server, _, _, _, times in targets:
-        median = statistics.median(times)
-        target, met = ("≤ 1.10×", median <= 1.1 * base) if "30,000" in server.what else ("–", None)
-        lines.append(cells(server.what, f"{number(1e6 * median)} µs", f"{number(median / base)}×", target, met=met))
-    return [*lines, "", METHOD]
+    rows = [Row(server.what, "µs", [1e6 * statistics.median(times)]) for server, _, _, _, times in targets]
+    return Table(["a new connection"], rows)
 
 
 if __name__ == "__main__":

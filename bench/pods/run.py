@@ -1,4 +1,20 @@
-"""Measures pods on a litek8s node and on upstream's kubelet with containerd. Writes pods.md; asserts no speed."""
+"""One node starts sleeping BusyBox pods whose image is present, under litek8s' API server on both sides. A start lasts
+from the create request until a watch shows `Running`. About half of upstream's time passes after its container has
+started. CPU and memory are the whole node's, and memory leaves out the containers' own. Figures are medians.
+
+Each node is in a dev cluster of its own. Ours runs all its components. Upstream's has the bridge plugin, and neither
+kube-proxy nor DNS. A pod has a pod network and a ServiceAccount token. One pod has run before, 10 s after the node's
+start, when the node has released its start-up memory.
+
+"One pod" is ten pods, one after another, with pauses that spread them over the kubelet's relist period of one second.
+They are the 1st to 10th pod of the node, or the 101st to 110th on a full one. "At once" begins with an empty node. The
+speed of a shared machine changes within minutes, so the nodes take turns for the first three rows. For the rest each
+node runs alone.
+
+CPU is that of the node's cgroup: agent or kubelet, runtime, supervisors or shims, plugins, WireGuard in user space, and
+the containers. Memory is the proportional set size, without kernel memory. Per pod it is the growth from the empty
+node, divided by the number of pods. Anonymous memory leaves out the pages of programs.
+"""
 
 import os
 import random
@@ -9,7 +25,7 @@ from pathlib import Path
 from statistics import median, quantiles
 
 from harness.programs import KUBELET, run
-from harness.report import HEADER, main, row
+from harness.report import UPSTREAM, Row, Table, main
 from pod_api import PodApi
 from pod_node import Node, running
 
@@ -26,29 +42,6 @@ ROUNDS = 8
 BATCHES = 2
 # How often the two nodes take turns.
 TURNS = 5
-
-METHOD = f"""## Method
-
-`make bench BENCH_ARGS="--part pods"`. Each node is in a dev cluster of its
-own, whose API server and scheduler are litek8s'. Ours runs all its components. Upstream's has the bridge plugin, and
-neither kube-proxy nor DNS.
-
-- A pod is one BusyBox container that sleeps, with a pod network and a ServiceAccount token. Its image is on the node,
-  and one pod has run before, {START_UP} s after the node's start: by then the node has released its start-up memory.
-- A start lasts from the create request until a watch shows `Running`, scheduling included. "One pod" is ten pods, one
-  after another, with pauses that spread them over the kubelet's relist period of one second. They are the 1st to 10th
-  pod of the node, or the 101st to 110th on a full one.
-- "At once" begins with an empty node and lasts from the first create request until the last pod is `Running`.
-- The speed of a shared machine changes within minutes, so the two sides of a ratio alternate. For the first three
-  rows the nodes take turns {TURNS} times, while the other is empty. For the rest each node runs alone, and ours is
-  filled and emptied {ROUNDS} times. The figures are medians, and the intervals come from resampling them.
-- CPU is that of the node's cgroup: agent or kubelet, runtime, supervisors or shims, plugins, userspace WireGuard
-  where the kernel has none, and the containers. The API server is outside. A start counts until {AFTER_START} s after
-  `Running`. Idle is {IDLE_SECONDS} s; per pod it is the whole node's, divided by the number of pods.
-- Memory is the proportional set size of the node's processes without the containers' own. Per pod it is the growth
-  from the empty node, divided by the number of pods. Kernel memory is not counted. Anonymous memory leaves out the
-  pages of programs, which do not grow with the pods.
-"""
 
 
 @dataclass(frozen=True)
@@ -197,35 +190,32 @@ def measure(node: Node, rounds: int) -> Figures:
     return Figures(node.runtime, first, last, few, many, idle, memory, anonymous)
 
 
-def table(turns: list[Turns], both: list[Figures]) -> list[str]:
+def table(turns: list[Turns], both: list[Figures], programs: str) -> Table:
     full, more, ours = "110 pods against 10", "one more pod, on a full node against an empty one", both[0]
     twenty = [20 * median(x.twenty.latency) for x in turns]
-    return [
-        *HEADER,
-        row("one pod: create to Running, p50", " ms", [median(x.one.latency) for x in turns], factor=7),
-        row("20 pods at once: first create to last Running", " ms", twenty, factor=5),
-        row("one pod: CPU of its start, p50", " ms", [median(x.one.cpu) for x in turns], factor=7),
-        row("20 pods: memory per pod", " MiB", [per_pod(one.memory, 20) for one in both], limit=1),
-        row("20 pods: CPU of the idle node, of one core", " %", [one.idle[20] for one in both], limit=0.5),
-        row("110 pods: CPU of the idle node, of one core", " %", [one.idle[110] for one in both]),
-        row("no pod: memory of the node", " MiB", [one.memory[0] for one in both]),
-        row("110 pods: memory of the node", " MiB", [one.memory[110] for one in both]),
-        row(f"{full}: memory per pod", "×", [memory_ratio(one.memory) for one in both], limit=1),
-        row(f"{full}: anonymous memory per pod", "×", [memory_ratio(one.anonymous) for one in both]),
-        row(f"{full}: idle CPU per pod", "×", [(x.idle[110] / 110) / (x.idle[10] / 10) for x in both], limit=1),
-        row(f"{full}, at once: time per pod", "×", [ratio(x.few.latency, x.many.latency) for x in both], limit=1),
-        row(f"{full}, at once: CPU per pod", "×", [ratio(x.few.cpu, x.many.cpu) for x in both], limit=1),
-        row(f"{more}: create to Running", "×", [ratio(x.first.latency, x.last.latency) for x in both], limit=1),
-        row(f"{more}: CPU of its start", "×", [ratio(x.first.cpu, x.last.cpu) for x in both], limit=1),
-        "",
-        f"The 95 % interval of the ratio of a start's CPU is {interval(turns[0].one.cpu, turns[1].one.cpu)}.",
-        f"Those of our last four ratios are {interval(ours.few.latency, ours.many.latency)}, "
-        f"{interval(ours.few.cpu, ours.many.cpu)},",
-        f"{interval(ours.first.latency, ours.last.latency)} and {interval(ours.first.cpu, ours.last.cpu)}.",
+    rows = [
+        Row("one pod: create to Running", "ms", [median(x.one.latency) for x in turns]),
+        Row("20 pods at once: first create to last Running", "ms", twenty),
+        Row("one pod: CPU of its start", "ms", [median(x.one.cpu) for x in turns]),
+        Row("20 pods: memory per pod", "MiB", [per_pod(one.memory, 20) for one in both]),
+        Row("20 pods: CPU of the idle node, of one core", "%", [one.idle[20] for one in both]),
+        Row("110 pods: CPU of the idle node, of one core", "%", [one.idle[110] for one in both]),
+        Row("no pod: memory of the node", "MiB", [one.memory[0] for one in both]),
+        Row("110 pods: memory of the node", "MiB", [one.memory[110] for one in both]),
+        Row(f"{full}: memory per pod", "×", [memory_ratio(one.memory) for one in both]),
+        Row("… anonymous memory per pod", "×", [memory_ratio(one.anonymous) for one in both]),
+        Row("… idle CPU per pod", "×", [(x.idle[110] / 110) / (x.idle[10] / 10) for x in both]),
+        Row("… at once, time per pod", "×", [ratio(x.few.latency, x.many.latency) for x in both]),
+        Row("… at once, CPU per pod", "×", [ratio(x.few.cpu, x.many.cpu) for x in both]),
+        Row(f"{more}: create to Running", "×", [ratio(x.first.latency, x.last.latency) for x in both]),
+        Row("… CPU of its start", "×", [ratio(x.first.cpu, x.last.cpu) for x in both]),
     ]
+    pairs = (ours.few, ours.many), (ours.first, ours.last)
+    intervals = ", ".join(f"{interval(a.latency, b.latency)}, {interval(a.cpu, b.cpu)}" for a, b in pairs)
+    return Table(UPSTREAM, rows, [programs, f"The 95 % intervals of litek8s' last four ratios are {intervals}."])
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     with running(binary) as node, running(binary, "peer") as peer:
         peer.replace_agent_by_kubelet()
         turns = take_turns([node, peer])
@@ -236,7 +226,7 @@ def compare(binary: Path) -> list[str]:
         theirs = measure(node, rounds=1)
     kubelet, runc = run(KUBELET, "--version").split()[-1], run("runc", "--version").split()[2]
     programs = f"litek8s runs {ours.runtime}. Upstream is kubelet {kubelet} with {theirs.runtime} and runc {runc}."
-    return [programs, "", *table(turns, [ours, theirs]), "", METHOD]
+    return table(turns, [ours, theirs], programs)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,9 @@
-"""Measures what Prometheus' scrape of a full node costs that node. Writes scrape.md; asserts no speed."""
+"""The CPU time of a node with 110 pods while Prometheus reads `/metrics`, `/metrics/cadvisor` and `/metrics/probes`, as
+the median of 15 scrapes. The work differs: upstream has more series, and reads its cgroups in the background.
+
+The nodes are those of `run.py`, one after the other. A scrape uses an open connection. Upstream's background work
+counts only while a scrape lasts; litek8s reads its cgroups for each scrape.
+"""
 
 import gzip
 import http.client
@@ -13,7 +18,7 @@ from statistics import median
 from harness.client import Client
 from harness.hosts import inside
 from harness.programs import KUBELET, run
-from harness.report import HEADER, main, row
+from harness.report import UPSTREAM, Row, Table, main
 from pod_api import TIMEOUT, PodApi
 from pod_node import Node, running
 
@@ -67,21 +72,16 @@ def measure(node: Node) -> dict[str, list[Scrape]]:
         return {encoding: [scrape(node, connection, encoding) for _ in range(ROUNDS)] for encoding in ENCODINGS}
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     with running(binary) as node:
         ours = measure(node)
     with running(binary) as node:
         node.replace_agent_by_kubelet()
         theirs = measure(node)
     cpu = {name: [median(x.cpu for x in side[key]) for side in (ours, theirs)] for key, name in ENCODINGS.items()}
-    return [
-        f"Upstream is kubelet {run(KUBELET, '--version').split()[-1]} with {node.runtime}.",
-        '`make bench BENCH_ARGS="--part scrape"` follows [this method](../README.md#scrapes).',
-        *("", *HEADER),
-        *(row(f"{PODS} pods: CPU of one scrape, {name}", " ms", pair, factor=5) for name, pair in cpu.items()),
-        row("series in a scrape", "", [side["gzip"][-1].series for side in (ours, theirs)]),
-        "",
-    ]
+    rows = [Row(f"CPU of one scrape, {name}", "ms", pair) for name, pair in cpu.items()]
+    rows.append(Row("series in a scrape", "", [side["gzip"][-1].series for side in (ours, theirs)]))
+    return Table(UPSTREAM, rows, [f"Upstream is kubelet {run(KUBELET, '--version').split()[-1]} with {node.runtime}."])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,16 @@
-"""Measures the Service proxy and DNS beside kube-proxy and CoreDNS. Writes services.md; asserts no speed."""
+"""The nodes are those of `pods`; upstream's also runs kube-proxy in nftables mode with its default timers, and CoreDNS.
+Each Service has one endpoint. A change lasts until a new connection arrives at the new endpoint. A first sync lasts
+from the start of the process until the Services answer. Half of the DNS names do not exist.
+
+API server and controllers are litek8s' for both. Clients are in the node's network namespace and try to connect every 2
+ms. "Ready to first answer" begins at the watch event that shows a pod as ready, for 100 pods one after another
+(upstream: 20, so its p99 is the longest). Our first sync is the start of the whole agent.
+
+A new connection includes Python's own time. The same without a Service is measured in turns with it, and "5000 against
+5" compares the two quotients. dnsperf asks by UDP from outside the node's cgroup. CoreDNS has the plugins `errors`,
+`kubernetes` and `cache`. Memory is the proportional set size without the containers' own processes, before the Services
+are made.
+"""
 
 import json
 import re
@@ -15,7 +27,7 @@ from typing import Protocol
 from harness.client import Client, Json
 from harness.objects import manifest
 from harness.programs import KUBELET, run
-from harness.report import HEADER, main, row
+from harness.report import UPSTREAM, Row, Table, main
 from pod_api import TIMEOUT, PodApi
 from pod_node import Node, running
 from service_probe import Address, Backend, connects, threads_in, when
@@ -28,27 +40,6 @@ HTTPD = ["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8080 & wait"]
 FEW, MANY, CHANGES, CONNECTIONS, DNS_SECONDS = 5, 5000, 10, 20000, 5
 # Longer than kube-proxy's minSyncPeriod, so that it does not hold a change back.
 PAUSE = 1.5
-
-METHOD = f"""## Method
-
-`make bench BENCH_ARGS="--part services"`. The nodes are those of
-[the pods' benchmark](pods.md); upstream's also runs kube-proxy in nftables mode with its default timers, and later
-CoreDNS with the plugins `errors`, `kubernetes` and `cache`. API server and controllers are litek8s' for both. Clients
-are in the node's network namespace and try to connect every 2 ms.
-
-- Ready to first answer: from the watch event that shows a pod as running and ready until a connection through its
-  Service is established, for 100 pods one after another (upstream: 20, so its p99 is the longest).
-- The {MANY} Services have one port and one endpoint each. A change moves an endpoint to another port; it lasts from the
-  request until a new connection arrives there. The median of {CHANGES}, {PAUSE} s apart.
-- A first sync lasts from the start of the process, with its table deleted, until the first, the middle and the last
-  Service answer. Ours is the start of the whole agent by `litek8s dev up`.
-- A new connection is the median of {CONNECTIONS}, with Python's own time for it. Beside it is the same without a
-  Service, measured in turns with it; "{MANY} against {FEW}" compares the two quotients.
-- DNS: dnsperf asks for {DNS_SECONDS} s, by UDP. Half of the names are Services; half do not exist, as those of a
-  pod's search path. CPU is that of the node's cgroup, which dnsperf is not in.
-- Memory is the proportional set size without the containers' own processes, before the Services are made.
-  Upstream's has kubelet, containerd, shims and kube-proxy.
-"""
 
 
 class Proxy(Protocol):
@@ -217,7 +208,7 @@ def measure(node: Node, proxy: Proxy, inside: Executor) -> Figures:
     return Figures(ready, memory, server_memory, connection, 1000 * statistics.median(changes), 1000 * first_sync, dns)
 
 
-def table(both: list[Figures]) -> list[str]:
+def rows(both: list[Figures]) -> list[Row]:
     def percentile(times: list[float], percent: int) -> float:
         return sorted(times)[-(-len(times) * percent // 100) - 1]
 
@@ -227,27 +218,24 @@ def table(both: list[Figures]) -> list[str]:
     ours, many = both[0], f"{MANY} Services"
     cluster = ours.memory + ours.server_memory
     return [
-        *HEADER,
-        row("pod ready to first answer, p50", " ms", [percentile(one.ready, 50) for one in both]),
-        row("pod ready to first answer, p99", " ms", [percentile(one.ready, 99) for one in both], limit=100),
-        row(f"{many}: one endpoint's change", " ms", [one.change for one in both], factor=5),
-        row(f"{many}: first sync", " ms", [one.first_sync for one in both], factor=5),
-        row(f"{many}: a new connection", " µs", [one.connection[MANY][0] for one in both]),
-        row(f"{FEW} Services: a new connection", " µs", [one.connection[FEW][0] for one in both]),
-        row(
+        Row("pod ready to first answer, p50", "ms", [percentile(one.ready, 50) for one in both]),
+        Row("pod ready to first answer, p99", "ms", [percentile(one.ready, 99) for one in both]),
+        Row(f"{many}: one endpoint's change", "ms", [one.change for one in both]),
+        Row(f"{many}: first sync", "ms", [one.first_sync for one in both]),
+        Row(f"{many}: a new connection", "µs", [one.connection[MANY][0] for one in both]),
+        Row(f"{FEW} Services: a new connection", "µs", [one.connection[FEW][0] for one in both]),
+        Row(
             f"a new connection, {MANY} against {FEW}",
             "×",
             [overhead(x, MANY) / overhead(x, FEW) for x in both],
-            limit=1,
         ),
-        row("DNS: CPU of a query", " µs", [1e6 / one.dns for one in both], factor=2),
-        row("20 pods: memory of the node", " MiB", [one.memory for one in both], factor=5),
-        "",
-        f"With its API server, the litek8s cluster of 20 pods takes {cluster:.0f} MiB (target: at most 103 MiB).",
+        Row("DNS: CPU of a query", "µs", [1e6 / one.dns for one in both]),
+        Row("20 pods: memory of the node", "MiB", [one.memory for one in both]),
+        Row("… with its API server", "MiB", [cluster]),
     ]
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     with running(binary) as node, threads_in(node.netns) as inside:
         ours = measure(node, Agent(node), inside)
     print(f"litek8s: {ours}", file=sys.stderr)
@@ -255,7 +243,8 @@ def compare(binary: Path) -> list[str]:
         node.replace_agent_by_kubelet()
         theirs = measure(node, KubeProxy(node), inside)
     versions = (run(KUBE_PROXY, "--version").split()[-1], run(COREDNS, "--version").split()[0])
-    return ["Upstream is kube-proxy {} and {}.".format(*versions), "", *table([ours, theirs]), "", METHOD]
+    notes = ["Upstream is kube-proxy {} and {}.".format(*versions), f"A new connection is the median of {CONNECTIONS}."]
+    return Table(UPSTREAM, rows([ours, theirs]), notes)
 
 
 if __name__ == "__main__":

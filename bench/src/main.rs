@@ -1,21 +1,25 @@
-//! Measures litek8s against its published targets and writes `bench/results/`; never asserts a speed.
+//! Measures litek8s and writes the figures as data into `bench/results/`; never asserts a speed.
 
 mod client;
-mod facts;
 mod latency;
+mod machine;
 mod processor;
 mod report;
 mod scenario;
 mod server;
 mod upstream;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
+
+/// Changes the timers of the servers, which inherit this program's environment.
+const HEARTBEAT: &str = "LITEK8S_RAFT_HEARTBEAT_MS";
 
 /// A part to measure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
     /// The API server alone, on loopback.
     Api,
@@ -50,29 +54,20 @@ enum Part {
 }
 
 impl Part {
-    /// The file name and the heading of its results.
-    fn names(self) -> (&'static str, &'static str) {
+    /// The headings of the values in its results.
+    fn columns(self) -> &'static [&'static str] {
         match self {
-            Self::Api => ("api", "the API server"),
-            Self::ApiVip => ("api-vip", "the API's VIP"),
-            Self::RealObjects => ("real-objects", "the API server on real objects"),
-            Self::AddOns => ("add-ons", "the API server with add-ons"),
-            Self::Scale => ("scale", "the controllers in a large cluster"),
-            Self::Sites => ("sites", "servers in three sites"),
-            Self::QuietSites => ("quiet-sites", "idle servers in three sites"),
-            Self::Vip => ("vip", "virtual IPs"),
-            Self::Failover => ("failover", "the VIP of a node that dies"),
-            Self::Bgp => ("bgp", "a VIP that is advertised by BGP"),
-            Self::Gobgp => ("gobgp", "a VIP that is advertised to gobgpd"),
-            Self::Ha => ("ha", "several API servers"),
-            Self::Mesh => ("mesh", "the mesh"),
-            Self::ClientAddress => ("client-address", "keeping the client's address"),
-            Self::PolicyCompiler => ("policy-compiler", "the compiler of network policies"),
+            Self::Api | Self::RealObjects | Self::AddOns => &["litek8s", "kube-apiserver"],
+            Self::ApiVip | Self::Sites | Self::Failover => &["median", "longest"],
+            Self::Vip | Self::Ha | Self::Mesh => &["result", "longest"],
+            Self::Scale | Self::QuietSites | Self::Bgp | Self::Gobgp => &["result"],
+            Self::ClientAddress => &["with the client's address", "with source NAT"],
+            Self::PolicyCompiler => &["result", "p99"],
         }
     }
 }
 
-/// Measure litek8s and write the figures beside their targets.
+/// Measure litek8s and write the figures as JSON.
 #[derive(Debug, Parser)]
 struct Options {
     /// A part to measure; may be repeated. All of them unless given.
@@ -113,7 +108,7 @@ struct Options {
 }
 
 /// The kube-apiserver to measure in the same run: one that runs already, or else one that is started here. Without
-/// either, the part `api` divides by figures that were recorded once, and says so.
+/// either, the part `api` measures only litek8s.
 #[derive(Debug, clap::Args)]
 struct Reference {
     /// The directory of the programs `kube-apiserver` and `etcd`, which are started for the measurement.
@@ -149,6 +144,34 @@ impl Reference {
     }
 }
 
+/// The arguments without those that only choose the part, the binary or the place of the results.
+fn measuring_flags(mut arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let mut flags = Vec::new();
+    while let Some(argument) = arguments.next() {
+        let name = argument.split_once('=').map_or(argument.as_str(), |(name, _)| name);
+        if !["--part", "--binary", "--results"].contains(&name) {
+            flags.push(argument);
+        } else if name == argument {
+            arguments.next();
+        }
+    }
+    flags
+}
+
+/// Cargo puts a binary into a directory that is named after its profile.
+fn origin(binary: &Path) -> anyhow::Result<report::Origin> {
+    let git = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output().context("run git")?;
+    anyhow::ensure!(git.status.success(), "run the benchmarks in a Git checkout, whose commit they record");
+    let profile = binary.parent().and_then(Path::file_name).context("the binary is in no directory")?;
+    let heartbeat = std::env::var(HEARTBEAT).map(|value| format!("{HEARTBEAT}={value}"));
+    Ok(report::Origin {
+        flags: measuring_flags(std::env::args().skip(1)),
+        environment: heartbeat.into_iter().collect(),
+        commit: String::from_utf8(git.stdout)?.trim().to_owned(),
+        build: profile.to_string_lossy().into_owned(),
+    })
+}
+
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
     rustls::crypto::aws_lc_rs::default_provider()
@@ -162,21 +185,15 @@ async fn main() -> anyhow::Result<()> {
     if parts.contains(&Part::Vip) && !parts.contains(&Part::Failover) {
         parts.push(Part::Failover);
     }
-    let mut ratios = scenario::Ratios::default();
+    let origin = origin(&binary)?;
     for part in parts {
-        let (file, heading) = part.names();
-        let mut report = report::Report::new(heading, facts::Facts::read());
+        let name = part.to_possible_value().context("a part without a name")?;
+        let mut report = report::Report::new(origin.clone(), machine::Machine::read(), part.columns());
         match part {
             Part::Api => scenario::api(&mut report, &binary, &options).await?,
             Part::ApiVip => scenario::api_vip(&mut report, &binary, options.rounds).await?,
-            Part::RealObjects => {
-                ratios.real_objects = scenario::real_objects(&mut report, &binary, &options).await?;
-                ratios.report_median(&mut report);
-            }
-            Part::AddOns => {
-                ratios.add_ons = scenario::add_ons(&mut report, &binary, &options).await?;
-                ratios.report_median(&mut report);
-            }
+            Part::RealObjects => scenario::real_objects(&mut report, &binary, &options).await?,
+            Part::AddOns => scenario::add_ons(&mut report, &binary, &options).await?,
             Part::Scale => scenario::scale(&mut report, &binary).await?,
             Part::Sites => scenario::sites(&mut report, &binary, options.rounds).await?,
             Part::QuietSites => scenario::quiet_sites(&mut report, &binary, options.quiet_minutes).await?,
@@ -201,9 +218,20 @@ async fn main() -> anyhow::Result<()> {
                 scenario::mesh_paths(&mut report, &binary, options.seconds).await?;
             }
         }
-        let path = report.write(&options.results, file)?;
-        print!("{}", report.markdown());
+        let path = report.write(&options.results, name.get_name())?;
         eprintln!("written to {}", path.display());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_flags_that_change_a_measurement_are_recorded() {
+        let arguments =
+            "--binary b --part=vip --rounds 8 --results r --part api".split(' ').map(str::to_owned);
+        assert_eq!(measuring_flags(arguments), ["--rounds", "8"]);
+    }
 }

@@ -16,13 +16,6 @@ pub(crate) struct Used {
     pub(crate) server: f64,
 }
 
-impl Used {
-    /// The client's share, in per cent.
-    pub(crate) fn client_share(self) -> f64 {
-        100.0 * self.client / (self.client + self.server).max(f64::MIN_POSITIVE)
-    }
-}
-
 /// Reads the CPU times of this process and the server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Meter<'a> {
@@ -58,15 +51,4 @@ impl<'a> Meter<'a> {
 fn seconds(process: u32) -> anyhow::Result<f64> {
     let time = clock_getcpuclockid(Pid::from_raw(i32::try_from(process)?)).and_then(|clock| clock.now());
     Ok(Duration::from(time.with_context(|| format!("read the CPU time of process {process}"))?).as_secs_f64())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_clients_share_is_of_both() {
-        assert_eq!(Used { client: 1.0, server: 3.0 }.client_share(), 25.0);
-        assert_eq!(Used::default().client_share(), 0.0);
-    }
 }

@@ -33,7 +33,6 @@ pub(crate) use api::api;
 pub(crate) use api_vip::api_vip;
 pub(crate) use bgp::{Router, bgp};
 pub(crate) use client_address::client_address;
-pub(crate) use comparison::Ratios;
 pub(crate) use failover::failover;
 pub(crate) use ha::ha;
 pub(crate) use mesh::mesh;

@@ -1,4 +1,12 @@
-"""Measures the backup of a busy claim beside plain restic. Writes backups.md; asserts no speed."""
+"""`litek8s backup run` and plain `restic backup` take turns three times on a volume of 2 GB in 100 files, of which a
+pod keeps changing one. The repository is a local folder. The freeze looks at every file and compares each busy one, so
+more files, or a busy file that is not cached in memory, pause the pod for longer. The benchmark raises the freeze's
+limit from 10 s to 600 s.
+
+Each side makes a first backup into an empty repository, and then the next one. Our time is that of the whole command.
+The freeze is the one that the node reports. Memory is the peak of the agent's `RssAnon`, without restic. Two further
+volumes have many small files, 20 to a directory, beside a busy one. Each is backed up by a newly started cluster.
+"""
 
 import argparse
 import os
@@ -6,6 +14,7 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator
 from dataclasses import astuple, dataclass
 from pathlib import Path
 from statistics import median
@@ -13,14 +22,7 @@ from statistics import median
 from harness.objects import manifest
 from harness.processes import mebibytes
 from harness.programs import run
-from harness.report import (
-    RATIO_HEADER,
-    cells,
-    number,
-    parse_options,
-    ratio_row,
-    write_result,
-)
+from harness.report import Row, Table, parse_options, write_result
 from pod_api import PodApi
 from pod_node import Node, running
 from volume_objects import create_claims, pod_spec
@@ -137,16 +139,14 @@ def with_files(binary: Path, files: int, count: int) -> Sample:
     return Sample(*(median(values) for values in zip(*map(astuple, samples), strict=True)))
 
 
-def compare_files(binary: Path, files: int, count: int) -> list[str]:
-    many, few = (with_files(binary, amount, count) for amount in (files, files // GROWTH))
-    what = f"{files:,} files: the agent's peak memory, against {files // GROWTH:,}"
-    return [
-        ratio_row(what, "MiB", many.agent_mib, few.agent_mib, 1.5),
-        cells(f"{files:,} files: the freeze", f"{number(many.frozen)} s", "–", "–", "–"),
-    ]
+def many_files(binary: Path, files: int, count: int) -> Iterator[Row]:
+    for amount in (files // GROWTH, files):
+        sample = with_files(binary, amount, count)
+        yield Row(f"{amount:,} small files: the freeze", "s", [sample.frozen])
+        yield Row("… the agent's peak memory", "MiB", [sample.agent_mib])
 
 
-def compare(binary: Path, total: int, busy: int, count: int) -> list[str]:
+def compare(binary: Path, total: int, busy: int, count: int) -> list[Row]:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder, running(binary) as node:
         backups = Backups(node, Path(folder))
         backups.start("small", total // GROWTH, busy, busy)
@@ -156,49 +156,24 @@ def compare(binary: Path, total: int, busy: int, count: int) -> list[str]:
         backups.start("single", total, busy, total)
         single = rounds(backups, "single", 1)
 
-    def times(what: str, samples: list[list[Sample]], turn: int) -> str:
-        ours, theirs = (median(sample.seconds for sample in samples[side + turn]) for side in (0, 2))
-        return cells(
-            what,
-            f"{number(ours)} s",
-            f"{number(theirs)} s",
-            f"{ours / theirs:.2f}×",
-            "–",
-        )
+    def times(samples: list[list[Sample]], turn: int) -> list[float]:
+        return [median(sample.seconds for sample in samples[side + turn]) for side in (0, 2)]
 
-    ours, theirs = (median(sample.seconds for sample in large[side]) for side in (0, 2))
     frozen, frozen_single = (max(sample.frozen for sample in case[0] + case[1]) for case in (large, single))
     memory, less = (median(sample.agent_mib for sample in case[0]) for case in (large, small))
     return [
-        f"The peer is restic {run('restic', 'version').split()[1]}. The claim has {total} MB, {busy} MB of them busy.",
-        '`make bench BENCH_ARGS="--part backups"` follows [this method](../README.md#backups).',
-        *("", *RATIO_HEADER),
-        cells(
-            "the longest freeze",
-            f"{number(frozen)} s",
-            "–",
-            "–",
-            "≤ 1 s",
-            met=frozen <= 1,
-        ),
-        ratio_row("the first backup: time, against plain restic", "s", ours, theirs, 1.5),
-        times("the next backup", large, 1),
-        ratio_row(
-            f"the agent's peak memory, against {total // GROWTH} MB",
-            "MiB",
-            memory,
-            less,
-            1.2,
-        ),
-        cells(
-            "all in one file: the longest freeze",
-            f"{number(frozen_single)} s",
-            "–",
-            "–",
-            "–",
-        ),
-        times("all in one file: the first backup", single, 0),
+        Row("the first backup", "s", times(large, 0)),
+        Row("the next backup", "s", times(large, 1)),
+        Row("the longest freeze", "s", [frozen]),
+        Row("the agent's peak memory", "MiB", [memory]),
+        Row("… with a tenth of the data", "MiB", [less]),
+        Row("all in one cached file, one round: the first backup", "s", times(single, 0)),
+        Row("… the longest freeze", "s", [frozen_single]),
     ]
+
+
+def restic_note() -> str:
+    return f"The peer is restic {run('restic', 'version').split()[1]}."
 
 
 def main() -> None:
@@ -219,9 +194,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)
 
-    def measure(binary: Path) -> list[str]:
-        sizes = compare(binary, options.megabytes, options.busy, options.rounds)
-        return [*sizes, *compare_files(binary, options.files, options.rounds), ""]
+    def measure(binary: Path) -> Table:
+        rows = compare(binary, options.megabytes, options.busy, options.rounds)
+        return Table(
+            ["litek8s", "restic"], [*rows, *many_files(binary, options.files, options.rounds)], [restic_note()]
+        )
 
     write_result("backups", options, measure)
 

@@ -1,14 +1,21 @@
-"""`litek8s volume move` beside GNU tar through `kubectl exec`."""
+"""`litek8s volume move` beside GNU tar through `kubectl exec`.
+
+A `local-path` volume moves back and forth between two nodes. Its time is that of the whole command, which also syncs
+and verifies the copy and changes the PersistentVolume. The peer copies equal files between two running pods, from agent
+to server, client, server and agent. The two take turns three times, with random data in the page cache. Memory is the
+sum of the peaks of `RssAnon` of the command, the server and both agents.
+"""
 
 import os
 import subprocess
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
 from harness.processes import mebibytes
-from harness.report import RATIO_HEADER, ratio_row
+from harness.report import Row
 from pod_api import PodApi
 from pod_node import Node, running
 from volume_objects import create_claims, pod_spec
@@ -98,8 +105,7 @@ class TwoNodes:
         return Usage(time.monotonic() - began, sum(peaks.values()))
 
 
-def table(binary: Path) -> list[str]:
-    lines = RATIO_HEADER.copy()
+def rows(binary: Path) -> Iterator[Row]:
     with running(binary, nodes=2) as node:
         nodes = TwoNodes(node)
         for name, (files, more) in CASES.items():
@@ -108,9 +114,6 @@ def table(binary: Path) -> list[str]:
             turns = [(nodes.move(name, turn), nodes.copy(name, turn)) for turn in range(ROUNDS)]
             ours, theirs = (median(turn[side].seconds for turn in turns) for side in (0, 1))
             nodes.create_volume(f"more-{name}", more)
-            memory = nodes.move(f"more-{name}", 0).mib, median(move.mib for move, _ in turns)
-            lines += [
-                ratio_row(f"move of {files}: time, against tar", "s", ours, theirs, 1.5),
-                ratio_row(f"move of {more}: peak memory, against {files}", "MiB", *memory, 1.25),
-            ]
-    return lines
+            memory = median(move.mib for move, _ in turns), nodes.move(f"more-{name}", 0).mib
+            yield Row(f"move of {files}, beside tar", "s", [ours, theirs])
+            yield Row(f"… peak memory, beside that with {GROWTH} times the data", "MiB", memory)

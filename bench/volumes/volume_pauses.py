@@ -1,4 +1,10 @@
-"""What a move within a home costs a running application, the home's line and the agents."""
+"""What a move within a home costs a running application, the home's internet connection and the agents.
+
+A StatefulSet's pod rewrites 1 % of its volume twice a second, and the volume moves once between two nodes of a home
+whose server is outside. The busy bytes are a file of their own, or the middle of the volume's only file, which then has
+to be read again. The pause lasts from the old pod's SIGTERM to the new pod's first command, and the copy from the
+command's start to that SIGTERM. Memory is the sum of both agents' peaks of `RssAnon`.
+"""
 
 import argparse
 import json
@@ -13,7 +19,7 @@ from harness.cluster import DevCluster
 from harness.objects import busybox, manifest
 from harness.processes import mebibytes
 from harness.programs import prepare_process
-from harness.report import RATIO_HEADER, ratio_row
+from harness.report import Row
 from harness.waiting import wait_for
 
 MIB = 2000
@@ -85,21 +91,16 @@ def move(cluster: DevCluster, name: str, mib: int, is_one_file: bool) -> Move:
     return Move(stopped - began, started - stopped, line, sum(peaks.values()))
 
 
-def table(binary: Path, mib: int = MIB) -> list[str]:
+def rows(binary: Path, mib: int = MIB) -> list[Row]:
     with ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("{nodes: 0, homes: [{nodes: 2}]}")
         small = move(cluster, "small", mib // GROWTH, False)
         apart, within = move(cluster, "apart", mib, False), move(cluster, "within", mib, True)
-    what = f"move of {mib:,} MiB"
-    pauses = [
-        ratio_row(f"{what}, 1 % busy {where}: pause, against the copy", "s", it.pause_seconds, it.copy_seconds, 0.2)
-        for where, it in (("in a file of its own", apart), ("within one large file", within))
-    ]
     return [
-        *RATIO_HEADER,
-        *pauses,
-        ratio_row(f"{what}: bytes on the home's line, against the volume", "MiB", apart.line_mib, mib, 0.01),
-        ratio_row(f"{what}: the agents' memory, against a tenth", "MiB", apart.agents_mib, small.agents_mib, 1.2),
+        Row(f"move of {mib:,} MiB in use: pause, beside the copy", "s", [apart.pause_seconds, apart.copy_seconds]),
+        Row("… if all is one file", "s", [within.pause_seconds, within.copy_seconds]),
+        Row("… the home's internet traffic", "MiB", [apart.line_mib]),
+        Row("… the agents' memory, beside a tenth of the data", "MiB", [apart.agents_mib, small.agents_mib]),
     ]
 
 
@@ -109,4 +110,4 @@ if __name__ == "__main__":
     parser.add_argument("--mib", type=int, default=MIB, help="the volume's size")
     options = parser.parse_args()
     prepare_process()
-    print("\n".join(table(options.binary.resolve(), options.mib)))
+    print(*rows(options.binary.resolve(), options.mib), sep="\n")

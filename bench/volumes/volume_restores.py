@@ -1,4 +1,6 @@
-"""Measures the restore of one file from a large claim beside plain restic. Writes restores.md; asserts no speed."""
+"""`litek8s restore files` and plain `restic restore --include` take turns five times to restore one file of 20 MB from
+the backup of a 2 GB volume. The repository is a local folder. Figures are medians of the whole command.
+"""
 
 import argparse
 import shutil
@@ -6,17 +8,14 @@ import tempfile
 from pathlib import Path
 from statistics import median
 
-from harness.programs import run
-from harness.report import RATIO_HEADER, cells, number, parse_options, write_result
+from harness.report import Row, Table, parse_options, write_result
 from pod_node import running
-from volume_backups import Backups
+from volume_backups import Backups, restic_note
 
 CLAIM = "photos"
 # The pod keeps writing to the file 1.
 FILE = "2"
 FILE_MEGABYTES = 20
-# The target: at most this many times the time of plain restic, plus these seconds.
-FACTOR, ALLOWANCE = 2, 2
 
 
 class Restores(Backups):
@@ -38,7 +37,7 @@ class Restores(Backups):
         return target
 
 
-def compare(binary: Path, total: int, count: int) -> list[str]:
+def compare(binary: Path, total: int, count: int) -> Table:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder, running(binary) as node:
         restores = Restores(node, Path(folder))
         restores.start(CLAIM, total, FILE_MEGABYTES, FILE_MEGABYTES)
@@ -46,19 +45,8 @@ def compare(binary: Path, total: int, count: int) -> list[str]:
         rounds = [(restores.into_claim(), restores.download(), restores.plain_restore()) for _ in range(count)]
         restores.stop(CLAIM)
     into_claim, download, plain = (median(samples) for samples in zip(*rounds, strict=True))
-
-    def row(what: str, ours: float) -> str:
-        figures = f"{number(ours)} s", f"{number(plain)} s", f"{ours / plain:.2f}×"
-        return cells(what, *figures, f"≤ {FACTOR}× + {ALLOWANCE} s", met=ours <= FACTOR * plain + ALLOWANCE)
-
-    return [
-        f"The peer is restic {run('restic', 'version').split()[1]}. The claim has {total} MB.",
-        '`make bench BENCH_ARGS="--part restores"` follows [this method](../README.md#restores).',
-        *("", *RATIO_HEADER),
-        row(f"one file of {FILE_MEGABYTES} MB into the claim, against plain restic", into_claim),
-        row("the same file onto the command's computer", download),
-        "",
-    ]
+    rows = [Row("into the volume", "s", [into_claim, plain]), Row("onto the user's computer", "s", [download, plain])]
+    return Table(["litek8s", "restic"], rows, [restic_note()])
 
 
 def main() -> None:

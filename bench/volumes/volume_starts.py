@@ -1,4 +1,9 @@
-"""The start of pods with volumes of the tests' CSI driver, on a litek8s node and under upstream's kubelet."""
+"""The start of pods with volumes of the tests' CSI driver, on a litek8s node and under upstream's kubelet.
+
+API server, scheduler and the attach and detach controller are litek8s' under both, so only the node differs. Volumes
+have 8 MiB of ext4, and are bound and detached before each start. A start lasts from the create request until a watch
+shows `Running`. CPU is that of the node with the driver.
+"""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -8,7 +13,7 @@ from pathlib import Path
 from statistics import median
 
 from harness.programs import ROOT, TOOLS, run
-from harness.report import HEADER, RATIO_HEADER, ratio_row, row
+from harness.report import Row
 from pod_api import PodApi
 from pod_node import Node, running
 from volume_objects import CLAIMS, await_absence, create_claims, pod_spec
@@ -68,19 +73,16 @@ class NodeWithDriver:
         self._remove(NAMES[:SAMPLES])
         return latency
 
-    def scale(self, one_pod: bool) -> list[str]:
+    def scale(self, one_pod: bool) -> list[Row]:
         samples: dict[int, list[Cost]] = {FEW: [], MANY: []}
         for volumes in [FEW, MANY] * ROUNDS:
             samples[volumes].append(self.start([NAMES[:volumes]] if one_pod else [[one] for one in NAMES[:volumes]]))
         few, many = map(Cost.median, samples.values())
-        what = f"{MANY} volumes against {FEW}, in one pod{'' if one_pod else ' each'}"
-        return [
-            ratio_row(f"{what}: time", "ms", many.latency, few.latency, 12),
-            ratio_row(f"{what}: CPU", "ms", many.cpu, few.cpu, 12),
-        ]
+        what = f"{MANY} volumes in one pod{'' if one_pod else ' each'}, beside {FEW}"
+        return [Row(what, "ms", [many.latency, few.latency]), Row("… CPU time", "ms", [many.cpu, few.cpu])]
 
 
-def table(binary: Path) -> list[str]:
+def rows(binary: Path) -> list[Row]:
     with running(binary) as node:
         (node.directory / "images").mkdir()
         (node.directory / "images/csi.tar").symlink_to(DRIVER_IMAGE)
@@ -89,5 +91,5 @@ def table(binary: Path) -> list[str]:
     with running(binary) as node:
         node.dev("load", DRIVER_IMAGE)
         ours = NodeWithDriver(node, "node-1")
-        single = row("one pod with a volume: create to Running, p50", " ms", [ours.single_start(), theirs], factor=3)
-        return [*HEADER, single, "", *RATIO_HEADER, *ours.scale(one_pod=True), *ours.scale(one_pod=False)]
+        single = Row("start of a pod with a volume, beside the kubelet", "ms", [ours.single_start(), theirs])
+        return [single, *ours.scale(one_pod=True), *ours.scale(one_pod=False)]

@@ -1,4 +1,9 @@
-"""Measures pods with CSI volumes, and `litek8s volume move`. Writes volumes.md; asserts no speed."""
+"""Pods start with volumes of the tests' CSI driver. Most of the kubelet's time is a wait for its next status report.
+`litek8s volume move` takes a local volume to another node, beside tar through `kubectl exec`. In a volume that is in
+use, a pod keeps rewriting 1 %. Those moves run once, and the other figures are medians.
+
+The three `volume_` modules that it imports have the details.
+"""
 
 from pathlib import Path
 
@@ -6,18 +11,13 @@ import volume_moves
 import volume_pauses
 import volume_starts
 from harness.programs import KUBELET, run
-from harness.report import main
+from harness.report import Table, main
 
 
-def compare(binary: Path) -> list[str]:
+def compare(binary: Path) -> Table:
     kubelet, tar = run(KUBELET, "--version").split()[-1], run("/usr/bin/tar", "--version").splitlines()[0]
-    return [
-        f"The peers are kubelet {kubelet} with containerd, and {tar}.",
-        '`make bench BENCH_ARGS="--part volumes"` follows [this method](../README.md#volumes).',
-        *("", *volume_starts.table(binary)),
-        *("", *volume_moves.table(binary)),
-        *("", *volume_pauses.table(binary), ""),
-    ]
+    rows = [*volume_starts.rows(binary), *volume_moves.rows(binary), *volume_pauses.rows(binary)]
+    return Table(["litek8s", "beside"], rows, [f"The peers are kubelet {kubelet} with containerd, and {tar}."])
 
 
 if __name__ == "__main__":

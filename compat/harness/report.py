@@ -1,60 +1,53 @@
-"""The command line and the result file of a benchmark."""
+"""The command line of a benchmark, and its result in the JSON format that `bench/results_page.py` describes."""
 
 import argparse
+import json
 import os
 import platform
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.programs import BUSYBOX, CONTAINERD, INIT, KUBELET, ROOT, prepare_process
+from harness.programs import BUSYBOX, CONTAINERD, INIT, KUBELET, ROOT, prepare_process, run
+
+# The variables of the environment that change a benchmark. A result records those that are set.
+SETTINGS = "APPLICATIONS DAYS IDLE LIMIT MEGABYTES NODES POLICY_SAMPLES ROUNDS SILENCES UPSTREAM_ROUNDS WINDOW".split()
+UPSTREAM = ("litek8s", "upstream")
+
+# A text stands for what one number cannot say, such as "over 60 s". It includes its unit.
+Value = float | str
 
 
-def cells(*texts: str, met: bool | None = None) -> str:
-    """A row of a table. Without a target, `met` is None."""
-    return f"| {' | '.join(texts)} | {'' if met is None else 'yes' if met else 'no'} |"
+@dataclass(frozen=True)
+class Row:
+    """One figure. It has no values for the last columns if those do not apply to it."""
+
+    what: str
+    unit: str
+    values: Sequence[Value]
 
 
-def header(*columns: str) -> list[str]:
-    return [f"| {' | '.join(columns)} | target | met |", "| --- " * (len(columns) + 2) + "|"]
+@dataclass(frozen=True)
+class Table:
+    columns: Sequence[str]
+    rows: Sequence[Row]
+    # Sentences on what can differ between runs, such as a peer's version. The method is in the head comment.
+    notes: Sequence[str] = ()
 
 
-HEADER, RATIO_HEADER = header("what", "litek8s", "upstream", "ratio"), header("what", "litek8s", "against", "ratio")
-
-
-def number(value: float) -> str:
-    return f"{value:.0f}" if value >= 100 else f"{value:.1f}" if value >= 10 else f"{value:.2f}"
-
-
-def row(what: str, unit: str, pair: list[float], factor: float | None = None, limit: float | None = None) -> str:
-    """`pair` is our figure and upstream's. A target is a least `factor` between them, or a `limit` of ours."""
-    ours, theirs = pair
-    target, met = "–", None
-    if factor is not None:
-        target, met = f"ratio ≥ {factor:g}×", theirs >= factor * ours
-    elif limit is not None:
-        target, met = f"≤ {limit:g}{unit}", ours <= limit
-    ratio = f"{number(theirs / ours)}×" if ours > 0 else "–"
-    return cells(what, f"{number(ours)}{unit}", f"{number(theirs)}{unit}", ratio, target, met=met)
-
-
-def ratio_row(what: str, unit: str, ours: float, base: float, limit: float) -> str:
-    """Our figure may be at most `limit` times `base`."""
-    figures = f"{number(ours)} {unit}", f"{number(base)} {unit}", f"{ours / base:.2f}×"
-    return cells(what, *figures, f"≤ {limit}×", met=ours <= limit * base)
-
-
-def machine() -> str:
+def machine() -> dict[str, Value]:
     def field(path: str, name: str) -> str:
         lines = (line for line in Path(path).read_text().splitlines() if line.startswith(name))
         return next(lines, ": unknown").split(":", 1)[1].strip()
 
-    memory = int(field("/proc/meminfo", "MemTotal").split()[0]) // 1024
-    cgroups = 2 if Path("/sys/fs/cgroup/cgroup.controllers").exists() else 1
-    return (
-        f"{len(os.sched_getaffinity(0))} cores ({field('/proc/cpuinfo', 'model name')}), {memory} MiB of memory, "
-        f"Linux {platform.release().split('-')[0]}, cgroup v{cgroups}, load {os.getloadavg()[0]:.2f}."
-    )
+    return {
+        "cpu": field("/proc/cpuinfo", "model name"),
+        "cores": len(os.sched_getaffinity(0)),
+        "memory_mib": int(field("/proc/meminfo", "MemTotal").split()[0]) // 1024,
+        "kernel": platform.release().split("-")[0],
+        "load": round(os.getloadavg()[0], 2),
+    }
 
 
 def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
@@ -63,22 +56,33 @@ def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
     options = parser.parse_args()
     if not options.binary.is_file():
         sys.exit(f"{options.binary} is no file: build it with `cargo build --profile dist`")
+    changed = {name: value for name, value in vars(options).items() if value != parser.get_default(name)}
+    options.flags = [f"--{name}={value}" for name, value in changed.items() if name not in ("binary", "results")]
     return options
 
 
-def write_result(name: str, options: argparse.Namespace, compare: Callable[[Path], list[str]]) -> None:
-    """Writes NAME.md. `compare` measures a binary and returns the lines that follow the description of the machine."""
+def write_result(name: str, options: argparse.Namespace, compare: Callable[[Path], Table]) -> None:
+    """Measures the binary and writes NAME.json."""
     prepare_process()
+    binary = options.binary.resolve()
     try:
-        text = "\n".join([f"# Measured figures: {name}", "", machine(), *compare(options.binary.resolve())])
+        result = {
+            "flags": options.flags,
+            "environment": [f"{setting}={os.environ[setting]}" for setting in SETTINGS if setting in os.environ],
+            "commit": run("git", "-C", ROOT, "rev-parse", "--short=8", "HEAD").strip(),
+            # Cargo puts a binary into a directory that is named after its profile.
+            "build": binary.parent.name,
+            "machine": machine(),
+        } | asdict(compare(binary))
     except (ChildProcessError, RuntimeError, TimeoutError) as error:
         sys.exit(str(error))
     options.results.mkdir(parents=True, exist_ok=True)
-    (options.results / f"{name}.md").write_text(text)
-    print(text)
+    path = options.results / f"{name}.json"
+    path.write_text(json.dumps(result, indent=2, ensure_ascii=False, allow_nan=False) + "\n")
+    print(f"written to {path}")
 
 
-def main(name: str, compare: Callable[[Path], list[str]], tools: tuple[Path, ...] = ()) -> None:
+def main(name: str, compare: Callable[[Path], Table], tools: tuple[Path, ...] = ()) -> None:
     """Of a benchmark with real nodes."""
     options = parse_options(argparse.ArgumentParser(description=f"Measures {name} beside upstream's programs."))
     if os.geteuid() != 0:

@@ -1,5 +1,10 @@
-//! What add-ons ask of the API server: operators' definitions and objects, OpenAPI, Helm's releases and Leases. The
-//! processor time of each step and the memory, beside those of kube-apiserver and etcd.
+//! The server's CPU time for what add-ons ask of it, each step with the second after it, beside kube-apiserver and
+//! etcd. The definitions and objects are those of the `--manifests` folders, sent by server-side apply.
+//!
+//! The recorded folders are checkouts of prometheus-operator/kube-prometheus at 4d719f1d and rook/rook at d0c3b9ce6.
+//! Objects lose their `null` fields, and get new names and the namespace `default`. A row counts those that were
+//! accepted, and the run fails if the servers differ in that. litek8s builds an OpenAPI document when it is first read,
+//! so those rows include that work. kube-apiserver builds it when a definition is installed.
 
 mod manifests;
 
@@ -17,15 +22,12 @@ use serde_json::json;
 use crate::Options;
 use crate::client::{Connection, Target as Peer};
 use crate::processor::Meter;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::api::JSON;
 use crate::scenario::comparison::{Row, compare};
 use crate::server::{peak_mib, resident_mib};
 use manifests::{Apply, Manifests};
 
-const TARGET: Target = Target::Times(5.0);
-/// kube-apiserver builds these documents when a definition is installed, and litek8s when they are first read.
-const OPENAPI_V3_TARGET: Target = Target::Times(1.5);
 /// How long a server has for the work that follows a step, such as publishing a definition.
 const AFTERMATH: Duration = Duration::from_secs(1);
 /// The number of Helm's releases, and the compressed bytes of one.
@@ -36,23 +38,14 @@ const LEASES: usize = 20;
 const RENEWALS: usize = 100;
 const RENEWAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Measures both servers, and returns the ratios.
+/// Measures both servers.
 ///
 /// # Errors
 /// When a server does not start, or the two do not accept the same number of objects.
-pub(crate) async fn add_ons(
-    report: &mut Report,
-    binary: &Path,
-    options: &Options,
-) -> anyhow::Result<Vec<f64>> {
+pub(crate) async fn add_ons(report: &mut Report, binary: &Path, options: &Options) -> anyhow::Result<()> {
     let manifests = Manifests::read(&options.manifests)?;
-    let folders: Vec<_> = options.manifests.iter().map(|folder| format!("`{}`", folder.display())).collect();
-    report.note(format!(
-        "Processor time of the server for a whole step and the {AFTERMATH:?} after it. The manifests are those of {}, \
-         whose definitions have {} kB as JSON.",
-        folders.join(" and "),
-        manifests.definitions.iter().map(|(_, body)| body.len()).sum::<usize>() / 1000,
-    ));
+    let bytes: usize = manifests.definitions.iter().map(|(_, body)| body.len()).sum();
+    report.note(format!("The definitions have {} kB as JSON.", bytes / 1000));
     compare(report, binary, options, async |peer, processes| measure(peer, processes, &manifests).await).await
 }
 
@@ -97,7 +90,7 @@ impl Run<'_> {
             accepted += usize::from(status.is_success());
         }
         anyhow::ensure!(accepted > 0, "the folders of --manifests have no valid {noun}");
-        self.end_step(&format!("{verb} {accepted} {noun}"), TARGET).await
+        self.end_step(&format!("{verb} {accepted} {noun}")).await
     }
 
     async fn read_openapi(&mut self) -> anyhow::Result<()> {
@@ -114,9 +107,9 @@ impl Run<'_> {
         for document in index.paths.values() {
             self.connection.length(&document.url).await?;
         }
-        self.end_step("read OpenAPI v3 of every group", OPENAPI_V3_TARGET).await?;
+        self.end_step("read OpenAPI v3 of every group").await?;
         self.connection.length("/openapi/v2").await?;
-        self.end_step("read OpenAPI v2", TARGET).await
+        self.end_step("read OpenAPI v2").await
     }
 
     async fn store_releases(&mut self) -> anyhow::Result<()> {
@@ -130,7 +123,7 @@ impl Run<'_> {
                 .call(Method::POST, "/api/v1/namespaces/default/secrets", JSON, secret.into())
                 .await?;
         }
-        self.end_step(&format!("store {RELEASES} Helm releases of {} kB", RELEASE_BYTES / 1000), TARGET).await
+        self.end_step(&format!("store {RELEASES} Helm releases of {} kB", RELEASE_BYTES / 1000)).await
     }
 
     async fn renew_leases(&mut self) -> anyhow::Result<()> {
@@ -145,18 +138,18 @@ impl Run<'_> {
             self.connection.call(Method::PATCH, &path, "application/merge-patch+json", patch.into()).await?;
             tokio::time::sleep(RENEWAL_PAUSE).await;
         }
-        self.end_step(&format!("renew Leases {RENEWALS} times, {RENEWAL_PAUSE:?} apart"), TARGET).await
+        self.end_step(&format!("renew Leases {RENEWALS} times, {RENEWAL_PAUSE:?} apart")).await
     }
 
     /// Adds the row of the processor time since the last step.
-    async fn end_step(&mut self, what: &str, target: Target) -> anyhow::Result<()> {
+    async fn end_step(&mut self, what: &str) -> anyhow::Result<()> {
         tokio::time::sleep(AFTERMATH).await;
         let before = std::mem::replace(&mut self.used, self.meter.read()?.server);
-        self.rows.push(Row { what: what.to_owned(), value: (self.used - before) * 1e3, unit: "ms", target });
+        self.rows.push(Row { what: what.to_owned(), value: (self.used - before) * 1e3, unit: "ms" });
         Ok(())
     }
 
     fn memory(&mut self, what: &str, value: f64) {
-        self.rows.push(Row { what: what.to_owned(), value, unit: "MiB", target: TARGET });
+        self.rows.push(Row { what: what.to_owned(), value, unit: "MiB" });
     }
 }

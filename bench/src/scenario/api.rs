@@ -1,4 +1,8 @@
-//! The API server alone on loopback: start, memory, throughput, lists and watches.
+//! One server on loopback, with ConfigMaps of 1 KiB, after kube-apiserver and etcd have done the same work. Only
+//! litek8s also runs its controllers and scheduler. A watch delay lasts from the writer's request until a watcher has
+//! read the event.
+//!
+//! The client offers AES-128 first, as Go's clients do, so that both servers use the same cipher.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,7 +12,7 @@ use http::Method;
 
 use crate::client::{Connection, Target as Peer};
 use crate::processor::{Meter, Used};
-use crate::report::{Reference, Report, Target};
+use crate::report::Report;
 use crate::scenario::definitions::definitions;
 use crate::scenario::{fanout, throughput, watch_list};
 use crate::server::{Server, resident_mib};
@@ -45,43 +49,26 @@ struct Throughput {
     connections: usize,
     /// Requests per second.
     rate: f64,
-    p99: f64,
     count: usize,
     used: Used,
 }
 
 /// Figures of the reference server. Arrays hold one entry per entry of [`CONNECTIONS`], in that order.
+#[derive(Default)]
 struct Known {
-    start_s: Option<Reference>,
-    idle_mib: Option<Reference>,
-    many_mib: Option<Reference>,
-    creates: [Option<Reference>; 3],
-    gets: [Option<Reference>; 3],
-    applies: [Option<Reference>; 3],
+    start_s: Option<f64>,
+    idle_mib: Option<f64>,
+    many_mib: Option<f64>,
+    creates: [Option<f64>; 3],
+    gets: [Option<f64>; 3],
+    applies: [Option<f64>; 3],
     /// CPU time in µs per create, get and apply at the highest number of connections. Of all figures, load from other
     /// processes changes this one least.
-    processor_us: [Option<Reference>; 3],
-    list_ms: Option<Reference>,
+    processor_us: [Option<f64>; 3],
+    list_ms: Option<f64>,
     /// p50 and p99 for each of [`WATCHERS`].
-    fanout_ms: [Option<(Reference, Reference)>; 2],
+    fanout_ms: [Option<(f64, f64)>; 2],
 }
-
-const fn recorded(value: f64) -> Option<Reference> {
-    Some(Reference::Recorded(value))
-}
-
-/// Recorded once, from kube-apiserver 1.36 with etcd 3.6 on two cores.
-const RECORDED: Known = Known {
-    start_s: recorded(4.2),
-    idle_mib: recorded(312.0),
-    many_mib: recorded(1_900.0),
-    creates: [recorded(230.0), None, recorded(1_340.0)],
-    gets: [recorded(560.0), None, recorded(2_200.0)],
-    applies: [recorded(200.0), None, recorded(770.0)],
-    processor_us: [recorded(1_400.0), recorded(800.0), recorded(2_500.0)],
-    list_ms: recorded(257.0),
-    fanout_ms: [Some((Reference::Recorded(8.0), Reference::Recorded(23.0))), None],
-};
 
 /// Measures a litek8s API server and the reference server, one after the other.
 ///
@@ -94,41 +81,40 @@ pub(crate) async fn api(report: &mut Report, binary: &Path, options: &Options) -
             let (upstream, start) = Upstream::start(&options.reference.programs).await?;
             tokio::time::sleep(SETTLE).await;
             let known = reference(report, &upstream.target()?, &upstream.processes(), options).await?;
-            Known { start_s: Some(Reference::Measured(start.as_secs_f64())), ..known }
+            Known { start_s: Some(start.as_secs_f64()), ..known }
         }
-        None => RECORDED,
+        None => Known::default(),
     };
     eprintln!("API server");
-    report.note("Watch delay: from the writer's request until a watcher has read the event from its own TLS connection, before it decrypts it.".to_owned());
+    report.note(crate::machine::disk_note()?);
     let (mut server, first) = Server::start(binary).await?;
     let mut starts = vec![first];
     for _ in 0..2 {
         starts.push(Server::start(binary).await?.1);
     }
     starts.sort_unstable();
-    report.add("start to ready, empty", starts[1].as_secs_f64(), "s", Target::Times(7.0), known.start_s);
+    report.add("start to ready, empty", starts[1].as_secs_f64(), "s", known.start_s);
     settle(&server).await?;
     let resident = |server: &Server| resident_mib(&[server.process()]);
-    report.add("resident memory, idle", resident(&server)?, "MiB", Target::Times(5.0), known.idle_mib);
+    report.add("resident memory, idle", resident(&server)?, "MiB", known.idle_mib);
     report.add(
         format!("{} VipAddresses created by {} clients", VIPS.0, VIPS.1),
         vip_addresses(&server.target()?).await?.as_secs_f64(),
         "s",
-        Target::AtMost(1.0),
         None,
     );
     many(&server.target()?).await?;
     let what = format!("resident memory after {MANY} creates of 1 KiB");
-    report.add(what, resident(&server)?, "MiB", Target::Times(5.0), known.many_mib);
+    report.add(what, resident(&server)?, "MiB", known.many_mib);
     let restart = server.crash_and_start(binary).await?;
     let what = format!("start to ready after a crash, with {MANY} objects");
-    report.add(what, restart.as_secs_f64(), "s", Target::None, None);
+    report.add(what, restart.as_secs_f64(), "s", None);
 
     let peer = server.target()?;
     watch_list::run(report, &peer, "/api/v1/configmaps").await?;
-    report.add("resident memory after that", resident(&server)?, "MiB", Target::None, None);
+    report.add("resident memory after that", resident(&server)?, "MiB", None);
     figures(&peer, options, Meter::new(&[server.process()])).await?.report(report, options, &known);
-    report.add("resident memory after all that", resident(&server)?, "MiB", Target::None, None);
+    report.add("resident memory after all that", resident(&server)?, "MiB", None);
     drop(server);
     definitions(report, binary).await
 }
@@ -140,58 +126,50 @@ async fn reference(
     processes: &[u32],
     options: &Options,
 ) -> anyhow::Result<Known> {
-    report.note(format!("The reference server is {}.", peer.version().await?));
-    let memory = |recorded| match processes {
-        [] => anyhow::Ok(recorded),
-        processes => Ok(Some(Reference::Measured(resident_mib(processes)?))),
-    };
-    let idle_mib = memory(RECORDED.idle_mib)?;
+    report.note(format!("kube-apiserver is {}.", peer.version().await?));
+    let memory = || (!processes.is_empty()).then(|| resident_mib(processes)).transpose();
+    let idle_mib = memory()?;
     many(peer).await?;
-    let many_mib = memory(RECORDED.many_mib)?;
+    let many_mib = memory()?;
     let figures = figures(peer, options, Meter::new(processes)).await?;
-    let busiest = |rows: &Vec<Throughput>| {
-        rows.last().filter(|_| !processes.is_empty()).map(|row| Reference::Measured(row.server_micros()))
-    };
-    let rates =
-        |rows: &[Throughput]| [0, 1, 2].map(|row| rows.get(row).map(|row| Reference::Measured(row.rate)));
+    let busiest =
+        |rows: &Vec<Throughput>| rows.last().filter(|_| !processes.is_empty()).map(Throughput::server_micros);
+    let rates = |rows: &[Throughput]| [0, 1, 2].map(|row| rows.get(row).map(|row| row.rate));
     Ok(Known {
-        start_s: RECORDED.start_s,
+        start_s: None,
         idle_mib,
         many_mib,
         creates: rates(&figures.creates),
         gets: rates(&figures.gets),
         applies: rates(&figures.applies),
         processor_us: [&figures.creates, &figures.gets, &figures.applies].map(busiest),
-        list_ms: Some(Reference::Measured(figures.list_ms)),
-        fanout_ms: figures
-            .fanout_ms
-            .map(|(p50, p99)| Some((Reference::Measured(p50), Reference::Measured(p99)))),
+        list_ms: Some(figures.list_ms),
+        fanout_ms: figures.fanout_ms.map(Some),
     })
 }
 
 impl Figures {
     fn report(&self, report: &mut Report, options: &Options, known: &Known) {
         let rows = [
-            ("create of 1 KiB, durable", &self.creates, known.creates, 8.0),
-            ("get", &self.gets, known.gets, 8.0),
-            ("server-side apply that changes", &self.applies, known.applies, 8.0),
+            ("durable create", &self.creates, known.creates),
+            ("get", &self.gets, known.gets),
+            ("server-side apply", &self.applies, known.applies),
         ];
-        for ((what, figures, references, times), processor) in rows.into_iter().zip(known.processor_us) {
+        for ((what, figures, references), processor) in rows.into_iter().zip(known.processor_us) {
             for (figure, reference) in figures.iter().zip(references) {
-                // Only the figures at 64 connections have a target; the others are for orientation.
-                let busy = figure.connections == 64;
-                let target = if busy { Target::Times(times) } else { Target::None };
-                figure.report(report, what, target, reference, processor.filter(|_| busy));
+                figure.report(report, what, reference);
+            }
+            if let Some(busiest) = figures.last() {
+                report.add("… the server's CPU time for each", busiest.server_micros(), "µs", processor);
             }
         }
-        let what = format!("create beside {} watchers of Secrets", WATCHERS[1]);
-        self.watched.report(report, &what, Target::None, None, None);
+        self.watched.report(report, &format!("create beside {} watchers of Secrets", WATCHERS[1]), None);
         let what = format!("list of {} ConfigMaps of 1 KiB", options.objects);
-        report.add(what, self.list_ms, "ms", Target::Times(10.0), known.list_ms);
+        report.add(what, self.list_ms, "ms", known.list_ms);
         for ((watchers, (p50, p99)), reference) in WATCHERS.iter().zip(self.fanout_ms).zip(known.fanout_ms) {
             let what = |which| format!("watch delay {which}, {watchers} watchers");
-            report.add(what("p50"), p50, "ms", Target::None, reference.map(|known| known.0));
-            report.add(what("p99"), p99, "ms", Target::AtMost(20.0), reference.map(|known| known.1));
+            report.add(what("p50"), p50, "ms", reference.map(|known| known.0));
+            report.add(what("p99"), p99, "ms", reference.map(|known| known.1));
         }
     }
 }
@@ -247,9 +225,9 @@ async fn throughput(
     meter: Meter<'_>,
 ) -> anyhow::Result<Throughput> {
     let begin = meter.read()?;
-    let (rate, mut latencies) = throughput::run(peer, connections, span, make).await?;
+    let (rate, latencies) = throughput::run(peer, connections, span, make).await?;
     let used = meter.since(begin)?;
-    Ok(Throughput { connections, rate, p99: latencies.percentile(99), count: latencies.count(), used })
+    Ok(Throughput { connections, rate, count: latencies.count(), used })
 }
 
 impl Throughput {
@@ -258,21 +236,8 @@ impl Throughput {
         self.used.server * 1e6 / f64::from(u32::try_from(self.count).unwrap_or(u32::MAX)).max(1.0)
     }
 
-    fn report(
-        &self,
-        report: &mut Report,
-        what: &str,
-        target: Target,
-        reference: Option<Reference>,
-        processor: Option<Reference>,
-    ) {
-        let what = format!("{what}, {} connections", self.connections);
-        report.add(what.clone(), self.rate, "/s", target, reference);
-        report.add(format!("{what}: p99"), self.p99, "ms", Target::None, None);
-        let micros = self.server_micros();
-        report.add(format!("{what}: server's processor time each"), micros, "µs", Target::None, processor);
-        let share = self.used.client_share();
-        report.add(format!("{what}: client's part of the processor time"), share, "%", Target::None, None);
+    fn report(&self, report: &mut Report, what: &str, reference: Option<f64>) {
+        report.add(format!("{what}, concurrency {}", self.connections), self.rate, "/s", reference);
     }
 }
 

@@ -1,4 +1,6 @@
-//! How long the API is unanswered at its VIP after the holder died, beside a VIP of keepalived on the same servers.
+//! How long the API is unanswered at its VIP after the holder, one of three servers, fails. A client on their LAN opens
+//! a TLS connection every 20 ms until one has read a Namespace, so an election counts too. keepalived runs on the same
+//! servers with its defaults.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -11,12 +13,11 @@ use tokio::task::JoinSet;
 
 use crate::client::Target as Peer;
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::keepalived::{self, Keepalived};
 use crate::scenario::objects::until;
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
-const TARGET_MS: f64 = 3_000.0;
 /// The interval of the client's new connections, and after how many it gives up.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_ATTEMPTS: u32 = 750;
@@ -38,14 +39,7 @@ enum Death {
 /// # Errors
 /// If the cluster or keepalived does not start, or a VIP does not come back.
 pub(crate) async fn api_vip(report: &mut Report, binary: &Path, rounds: u32) -> anyhow::Result<()> {
-    report.note(format!(
-        "The holder, one of three servers, dies {rounds} times in each case. A client on their LAN opens a TLS connection \
-         every {ATTEMPT_INTERVAL:?}, until one has read a Namespace. That includes the election if the holder was the leader."
-    ));
-    report.note(format!(
-        "{} has its defaults, with which it does not watch the server's process.",
-        keepalived::version()?
-    ));
+    report.note(format!("Each case has {rounds} rounds. The peer is {}.", keepalived::version()?));
     let (layout, program) = (Layout { servers: 3, ..Layout::default() }, binary.to_owned());
     let options = LabOptions { name: "benchapi".to_owned(), layout, program, suite: true, disks: None };
     let lab = Lab::builder(options).api_vip(VIP.into()).up().await?;
@@ -55,12 +49,12 @@ pub(crate) async fn api_vip(report: &mut Report, binary: &Path, rounds: u32) -> 
 }
 
 async fn compare(report: &mut Report, lab: &Lab, rounds: u32) -> anyhow::Result<()> {
-    let (mut keepalived, mut medians) = (Keepalived::new(lab)?, Vec::new());
-    for (name, vip, death, target) in [
-        ("the machine dies", VIP, Death::Machine, Target::AtMost(TARGET_MS)),
-        ("the machine dies, keepalived", keepalived::VIP, Death::Machine, Target::None),
-        ("the server is killed", VIP, Death::Process(Signal::SIGKILL), Target::AtMost(TARGET_MS)),
-        ("the server is frozen", VIP, Death::Process(Signal::SIGSTOP), Target::AtMost(TARGET_MS)),
+    let mut keepalived = Keepalived::new(lab)?;
+    for (name, vip, death) in [
+        ("the machine dies", VIP, Death::Machine),
+        ("the machine dies, keepalived", keepalived::VIP, Death::Machine),
+        ("the server is killed", VIP, Death::Process(Signal::SIGKILL)),
+        ("the server is frozen", VIP, Death::Process(Signal::SIGSTOP)),
     ] {
         let mut gaps = Latencies::default();
         for round in 0..rounds {
@@ -68,18 +62,8 @@ async fn compare(report: &mut Report, lab: &Lab, rounds: u32) -> anyhow::Result<
             tokio::time::sleep(SETTLED + PHASES * round / rounds).await;
             gaps.record(lose_holder(lab, &mut keepalived, vip, death).await?);
         }
-        medians.push(gaps.percentile(50));
-        for (part, label) in [(50, "median"), (100, "longest")] {
-            report.add(format!("{name}: API unanswered, {label}"), gaps.percentile(part), "ms", target, None);
-        }
+        report.add(name, gaps.percentile(50), "ms", Some(gaps.percentile(100)));
     }
-    report.add(
-        "the machine dies: keepalived's median divided by ours",
-        medians[1] / medians[0],
-        "×",
-        Target::None,
-        None,
-    );
     Ok(())
 }
 

@@ -15,11 +15,6 @@ const PODS: usize = 3;
 /// The number of the first of its pods and nodes. Those of a scenario have lower ones.
 const FIRST: usize = 60_000;
 
-/// The report's note on these objects.
-pub(super) const NOTE: &str = "Both servers first get an application with three pods, three NetworkPolicies and a Service \
-                               with an external IP, which litek8s treats as a VIP. litek8s also collects its metrics \
-                               every 15 s. The measurement begins as soon as its controllers have acted on these.";
-
 /// Creates the application's objects of the built-in kinds.
 pub(super) async fn create(connection: &mut Connection) -> anyhow::Result<()> {
     objects::create(connection, "/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await?;

@@ -1,4 +1,8 @@
-//! What a client sees of a VIP that is advertised by BGP, while its agent or the router restarts, and when its node dies.
+//! Three nodes advertise a VIP to BIRD or gobgpd, with default timers. A client on the router keeps 8 connections busy,
+//! and sends a request on a new one every 5 ms. A request that fails or takes a second is lost.
+//!
+//! The holder's agent gets SIGTERM and SIGKILL in turns, and is started a second after its end. Then the router's
+//! processes are killed, and restarted gracefully after a second, every fifth time after eight.
 
 mod connections;
 mod router;
@@ -13,7 +17,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::client::{Connection, Target as Server};
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::moves::count;
 use crate::scenario::objects::{self, PORT, SUITE};
 use connections::OpenConnections;
@@ -51,13 +55,7 @@ pub(crate) async fn bgp(
     rounds: u32,
 ) -> anyhow::Result<()> {
     let name = router.name();
-    report.note(format!(
-        "Three nodes and {name}, with default timers. The holder's agent gets SIGTERM and SIGKILL in turns, {rounds} times, and \
-         is started a second after its end. Then the router's processes are killed {rounds} times, and restarted gracefully \
-         after a second, every fifth time after eight. A client on the router sends an HTTP request every 5 ms, each on a new \
-         connection; one that fails or takes a second counts as lost. It also keeps {} connections busy.",
-        connections::COUNT
-    ));
+    report.note(format!("The agent and {name} each restart {rounds} times."));
     let (layout, program) = (Layout::lan(NODES), binary.to_owned());
     let lab = Lab::up(LabOptions { name: format!("bench{name}"), layout, program, suite: true, disks: None })
         .await?;
@@ -72,11 +70,8 @@ async fn measure(report: &mut Report, lab: &Lab, router: Router, rounds: u32) ->
     let _counterparts = (start_web_servers(lab)?, Answerers::start(lab, VIP)?);
     let mut process = router.start(lab, false)?;
     publish(&mut connection).await?;
-    let cases = [
-        ("without graceful restart, once", 0, 1, Target::None),
-        ("by default", 120, rounds, Target::AtMost(0.0)),
-    ];
-    for (name, restart_time, rounds, target) in cases {
+    let cases = [("without graceful restart, once", 0, 1), ("by default", 120, rounds)];
+    for (name, restart_time, rounds) in cases {
         let patch = json!({"spec": {"restartTimeSeconds": restart_time}});
         objects::merge(&mut connection, &format!("{SUITE}/bgppeers/router"), &patch).await?;
         tokio::time::sleep(PAUSE).await;
@@ -92,7 +87,7 @@ async fn measure(report: &mut Report, lab: &Lab, router: Router, rounds: u32) ->
             router::await_sessions(lab).await?;
             tokio::time::sleep(PAUSE).await;
         }
-        clients.report(report, &format!("an agent restarts, {name}"), target)?;
+        clients.report(report, &format!("an agent restarts, {name}"))?;
     }
 
     let clients = Clients::start(lab, &settled_holder(&mut connection).await?)?;
@@ -103,7 +98,7 @@ async fn measure(report: &mut Report, lab: &Lab, router: Router, rounds: u32) ->
         router::await_sessions(lab).await?;
         tokio::time::sleep(PAUSE).await;
     }
-    clients.report(report, "the router restarts", Target::AtMost(0.0))?;
+    clients.report(report, "the router restarts")?;
 
     let node = settled_holder(&mut connection).await?;
     let observer = Observer::start(lab, VIP)?;
@@ -111,7 +106,7 @@ async fn measure(report: &mut Report, lab: &Lab, router: Router, rounds: u32) ->
     lab.power_off(&node).await?;
     objects::until("another holder", async || Ok(settled_holder(&mut connection).await? != node)).await?;
     let what = "the node dies while the router waits for its restart, once: VIP unanswered".to_owned();
-    report.add(what, observer.stop().gap().as_secs_f64() * 1000.0, "ms", Target::None, None);
+    report.add(what, observer.stop().gap().as_secs_f64() * 1000.0, "ms", None);
     Ok(())
 }
 
@@ -124,13 +119,17 @@ impl Clients {
         Ok(Self(traffic, OpenConnections::start(lab, holder)?))
     }
 
-    fn report(self, report: &mut Report, what: &str, target: Target) -> anyhow::Result<()> {
+    fn report(self, report: &mut Report, what: &str) -> anyhow::Result<()> {
         let Self(traffic, open) = self;
         traffic.await_answers(1)?;
         let (late, (answered, failed)) = (traffic.late(), traffic.stop());
-        report.add(format!("{what}: answered"), count(answered), "requests", Target::None, None);
-        report.add(format!("{what}: lost"), count(failed.len() + late), "requests", target, None);
-        report.add(format!("{what}: broken"), count(open.stop()?), "connections", target, None);
+        report.add(
+            format!("{what}: requests lost ({answered} answered)"),
+            count(failed.len() + late),
+            "",
+            None,
+        );
+        report.add("… connections broken", count(open.stop()?), "", None);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! What it costs a client's TCP connection that a pod on another node sees its address.
+//! One TCP connection to a NodePort whose pod is on another node, with and without keeping the client's address.
 //!
 //! A run measures one Service twice: without the annotation, when no node has the tunnel, and with it. The run with the
 //! median ratio is reported.
@@ -13,7 +13,7 @@ use litek8s_lab::{Lab, LabOptions, Layout, Member, Netns, RunningPod, eventually
 use serde_json::json;
 
 use crate::client::{Connection, Target as Peer};
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::mesh::{ONE, OTHER, until};
 use crate::scenario::mesh_throughput::transfer;
 
@@ -52,9 +52,6 @@ async fn measure(report: &mut Report, lab: &Lab, span: Duration, runs: u32) -> a
         entry: SocketAddr::new(entry, PORT),
         listener: lab.namespace(&pod.member)?.run(|| TcpListener::bind((pod.address, PORT)))??,
     };
-    report.note(format!(
-        "One TCP connection to a NodePort whose pod is on another node; the median of {runs} runs."
-    ));
     for (route, path) in [("direct", "directly"), ("via server", "through a relay")] {
         if route != "direct" {
             lab.lose(&ONE, &OTHER, None)?;
@@ -70,9 +67,7 @@ async fn measure(report: &mut Report, lab: &Lab, span: Duration, runs: u32) -> a
             }
             rates.sort_by(|one, other| (one.1 / one.0).total_cmp(&(other.1 / other.0)));
             let ((translated, kept), what) = (rates[rates.len() / 2], format!("{direction} {path}"));
-            report.add(format!("{what}: with source NAT"), translated / MB, "MB/s", Target::None, None);
-            report.add(format!("{what}: with the client's address"), kept / MB, "MB/s", Target::None, None);
-            report.add(format!("{what}: ratio"), 100.0 * kept / translated, "%", Target::AtLeast(90.0), None);
+            report.add(what, kept / MB, "MB/s", Some(translated / MB));
         }
     }
     Ok(())

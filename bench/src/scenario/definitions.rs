@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 use crate::client::Connection;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::api::{JSON, settle};
 use crate::server::{Server, resident_mib};
 
@@ -36,12 +36,12 @@ pub(super) async fn definitions(report: &mut Report, binary: &Path) -> anyhow::R
     let last = format!("/apis/bench-{}.example.org/v1/things{}", (DEFINITIONS - 1) % 10, DEFINITIONS - 1);
     connection.get(&last).await?;
     let what = format!("{DEFINITIONS} CustomResourceDefinitions, first created to last served");
-    report.add(what, begin.elapsed().as_secs_f64(), "s", Target::None, None);
+    report.add(what, begin.elapsed().as_secs_f64(), "s", None);
     read_everything(&mut connection).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let cost = resident_mib(&[server.process()])? - before;
     let what = format!("memory of {DEFINITIONS} CustomResourceDefinitions");
-    report.add(what, cost, "MiB", Target::AtMost(30.0), None);
+    report.add(what, cost, "MiB", None);
     Ok(())
 }
 

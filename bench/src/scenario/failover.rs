@@ -1,5 +1,5 @@
-//! How long a VIP is unanswered when its node dies: alone, with the leading controllers or API server, and after an
-//! address change. Each case has a dev cluster of its own.
+//! How long a VIP without pods is unanswered after its node dies. A client behind the router asks every millisecond. In
+//! some cases the node also runs the leading controllers or API server. Each case has a dev cluster of its own.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::moves::{AFTER, VIP, count, holder, shell};
 use crate::scenario::objects;
 
@@ -36,14 +36,14 @@ enum Besides {
     AddressChange,
 }
 
-/// The name, the number of nodes, the circumstance, and the target in milliseconds.
-const CASES: [(&str, u8, Besides, f64); 6] = [
-    ("three nodes", 3, Besides::Nothing, 1_200.0),
-    ("three nodes, after an address change", 3, Besides::AddressChange, 1_200.0),
-    ("three nodes, with the leading controllers", 3, Besides::LeadingControllers, 4_000.0),
-    ("three nodes, with the leading API server", 3, Besides::LeadingServer, 4_000.0),
-    ("two nodes", 2, Besides::Nothing, 8_000.0),
-    ("two nodes, with the leading controllers", 2, Besides::LeadingControllers, 8_000.0),
+/// The name, the number of nodes, and the circumstance.
+const CASES: [(&str, u8, Besides); 6] = [
+    ("three nodes", 3, Besides::Nothing),
+    ("three nodes, after an address change", 3, Besides::AddressChange),
+    ("three nodes, with the leading controllers", 3, Besides::LeadingControllers),
+    ("three nodes, with the leading API server", 3, Besides::LeadingServer),
+    ("two nodes", 2, Besides::Nothing),
+    ("two nodes, with the leading controllers", 2, Besides::LeadingControllers),
 ];
 
 /// Lets the VIP's node die `rounds` times in each case.
@@ -51,10 +51,9 @@ const CASES: [(&str, u8, Besides, f64); 6] = [
 /// # Errors
 /// If a cluster does not start, or the VIP does not come back.
 pub(crate) async fn failover(report: &mut Report, binary: &Path, rounds: u32) -> anyhow::Result<()> {
-    report.note(format!(
-        "The VIP's node dies {rounds} times in each case. A client behind the router asks every millisecond."
-    ));
-    for (name, nodes, besides, target) in CASES {
+    report.note(format!("Each case has {rounds} rounds."));
+    let mut overlap = 0;
+    for (name, nodes, besides) in CASES {
         eprintln!("a node dies: {name}");
         let servers = if besides == Besides::LeadingServer { 3 } else { 1 };
         let (layout, program) = (Layout { servers, ..Layout::lan(nodes) }, binary.to_owned());
@@ -64,17 +63,14 @@ pub(crate) async fn failover(report: &mut Report, binary: &Path, rounds: u32) ->
         let result = measure(&lab, besides, rounds).await;
         let result = result.with_context(|| format!("{name}\n{}", litek8s_lab::logs(lab.topology().name())));
         lab.down()?;
-        let (mut gaps, mut overlap) = (Latencies::default(), 0);
+        let mut gaps = Latencies::default();
         for seen in result? {
             gaps.record(seen.gap());
             overlap += seen.overlap();
         }
-        for part in [50, 99] {
-            let what = format!("{name}: VIP unanswered, p{part}");
-            report.add(what, gaps.percentile(part), "ms", Target::AtMost(target), None);
-        }
-        report.add(format!("{name}: overlap"), count(overlap), "ms", Target::AtMost(0.0), None);
+        report.add(name, gaps.percentile(50), "ms", Some(gaps.percentile(100)));
     }
+    report.add("two nodes answer at once, in all rounds together", count(overlap), "ms", None);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
-//! Three API servers on one machine: how long clients wait when the leader is killed or stopped, what a write costs,
-//! and how quickly a server that was down catches up.
+//! Three servers, a load balancer and all clients share one machine. Clients write and read all the time while the
+//! leader is killed 50 times, and stopped as planned 50 times. A round counts its longest wait. Only requests that are
+//! under way at a killed leader fail.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::client::Target as Peer;
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::objects::HANG;
 use crate::scenario::prober::{Probed, Prober};
 use crate::scenario::throughput::{self, Make};
@@ -32,15 +33,6 @@ const MISSED: [(usize, &str); 2] = [(1_000, "from the log"), (30_000, "the whole
 const LOOK: Duration = Duration::from_millis(5);
 /// The path of the objects.
 const OBJECTS: &str = "/api/v1/namespaces/default/configmaps";
-
-/// The conditions of the measurement. The servers inherit this program's environment.
-fn conditions() -> String {
-    let heartbeat = std::env::var("LITEK8S_RAFT_HEARTBEAT_MS").unwrap_or_else(|_| "100".to_owned());
-    format!(
-        "Three API servers, a load balancer and all clients on this one machine. Timers: a heartbeat every {heartbeat} ms, \
-         an election after seven and a half to nine times as long without one."
-    )
-}
 
 /// The cluster, and the networks from which it is reached.
 struct Servers {
@@ -68,16 +60,16 @@ pub(crate) async fn ha(report: &mut Report, binary: &Path) -> anyhow::Result<()>
 }
 
 async fn measure(report: &mut Report, servers: &Servers) -> anyhow::Result<()> {
-    report.note(conditions());
+    report.note(crate::machine::disk_note()?);
     writes(report, servers).await?;
     let killed = happen(servers, KILLS, Signal::SIGKILL).await?;
-    killed.report(report, &format!("{KILLS} leaders killed"), [1_000.0, 2_000.0], false);
+    killed.report(report, "leader killed");
     let stopped = happen(servers, STOPS, Signal::SIGTERM).await?;
-    stopped.report(report, &format!("{STOPS} leaders stopped"), [100.0, 100.0], true);
+    stopped.report(report, "leader stopped");
     for (count, how) in MISSED {
         let took = catch_up(servers, count).await?;
-        let what = format!("server started after {count} missed writes of 1 KiB to having them: {how}");
-        report.add(what, took.as_secs_f64(), "s", Target::None, None);
+        let what = format!("a server catches up on {count} writes: {how}");
+        report.add(what, took.as_secs_f64(), "s", None);
     }
     Ok(())
 }
@@ -141,13 +133,8 @@ async fn writes(report: &mut Report, servers: &Servers) -> anyhow::Result<()> {
             let make: Make = throughput::create(OBJECTS, series * 100 + connections);
             let at = peer.clone();
             let run = async move { throughput::run(&at, connections, SPAN, make).await };
-            let (rate, mut latencies) = servers.inside.spawn(run).await??;
-            let what = format!("create of 1 KiB through {who}, {connections} connections");
-            report.add(what.clone(), rate, "/s", Target::None, None);
-            for part in [50, 99] {
-                let value = latencies.percentile(part);
-                report.add(format!("{what}: p{part}"), value, "ms", Target::None, None);
-            }
+            let (rate, _) = servers.inside.spawn(run).await??;
+            report.add(format!("create through {who}, concurrency {connections}"), rate, "/s", None);
         }
     }
     Ok(())
@@ -164,24 +151,22 @@ struct Outages {
 }
 
 impl Outages {
-    fn report(mut self, report: &mut Report, event: &str, [p50, p99]: [f64; 2], none_fails: bool) {
+    fn report(mut self, report: &mut Report, event: &str) {
         let ways = [
-            ("writes through the load balancer", &mut self.balanced, true),
-            ("writes through a follower", &mut self.follower, true),
-            ("newest reads through a follower", &mut self.reads, false),
+            ("writes through the load balancer", &mut self.balanced),
+            ("writes through a follower", &mut self.follower),
+            ("newest reads through a follower", &mut self.reads),
         ];
-        for (way, outages, aimed_at) in ways {
-            for (part, target) in [(50, Some(p50)), (99, Some(p99)), (100, None)] {
-                let name = if part == 100 { "longest".to_owned() } else { format!("p{part}") };
-                let target = target.filter(|_| aimed_at).map_or(Target::None, Target::AtMost);
-                let value = outages.percentile(part);
-                report.add(format!("{event}: {way} wait, {name}"), value, "ms", target, None);
-            }
+        for (way, outages) in ways {
+            report.add(
+                format!("{event}: {way} wait"),
+                outages.percentile(50),
+                "ms",
+                Some(outages.percentile(100)),
+            );
         }
-        let target = if none_fails { Target::AtMost(0.0) } else { Target::None };
-        let count = |number: usize| u32::try_from(number).map_or(f64::INFINITY, f64::from);
-        report.add(format!("{event}: requests meanwhile"), count(self.asked), "requests", Target::None, None);
-        report.add(format!("{event}: failed"), count(self.failed), "requests", target, None);
+        let failed = u32::try_from(self.failed).map_or(f64::INFINITY, f64::from);
+        report.add(format!("{event}: failed requests, of {}", self.asked), failed, "", None);
     }
 }
 

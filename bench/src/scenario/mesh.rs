@@ -1,5 +1,10 @@
-//! The mesh between two nodes behind NATs that cannot reach each other directly: how soon their pods can communicate,
-//! how soon a forwarded port is used, and how long an outage a broken path causes.
+//! The times of path changes are medians of ten clusters with two nodes behind NATs; the last four rows have three.
+//! Throughput is that of one TCP connection on one switch. wireguard-go carries it without the pods' bridge and rules.
+//! The rows up to the relay's end are computed for 1,000 nodes, not run.
+//!
+//! This file measures how soon the pods of two nodes that cannot reach each other directly can communicate, how soon a
+//! forwarded port is used, and how long an outage a broken path causes. The other `mesh_` files have the rest. Debian
+//! 13's wireguard-go 0.0.20231211 calls itself v0.0.20230223.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +15,7 @@ use serde_json::Value;
 
 use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::objects::HANG;
 
 pub(super) const ONE: Member = Member::Node(1);
@@ -53,15 +58,13 @@ pub(crate) async fn mesh(report: &mut Report, binary: &Path, runs: usize) -> any
         (
             "first packet between pods after the agents are ready, the start of the pods included",
             figures.first,
-            1_000.0,
         ),
-        ("a port forward appears until the pair is direct", figures.forwarded, 5_000.0),
-        ("path cut until packets arrive again", figures.cut, 3_000.0),
-        ("path back until the pair is direct again", figures.back, 5_000.0),
+        ("a port forward appears until the pair is direct", figures.forwarded),
+        ("path cut until packets arrive again", figures.cut),
+        ("path back until the pair is direct again", figures.back),
     ];
-    for (name, mut seen, target) in rows {
-        report.add(format!("{name}: p50 of {runs}"), seen.percentile(50), "ms", Target::AtMost(target), None);
-        report.add(format!("{name}: longest"), seen.percentile(100), "ms", Target::None, None);
+    for (name, mut seen) in rows {
+        report.add(name, seen.percentile(50), "ms", Some(seen.percentile(100)));
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use litek8s_lab::{Home, Lab, LabOptions, Layout, Member, Part, Pulse, RunningPod
 
 use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::mesh::{ONE, OTHER, until, until_kind};
 use crate::scenario::mesh_throughput::carry;
 use crate::scenario::objects::HANG;
@@ -58,17 +58,16 @@ pub(crate) async fn mesh_paths(report: &mut Report, binary: &Path, seconds: u64)
         result.and(lab.down())?;
     }
     let rows = [
-        ("back on the LAN path after a repair", figures.back_on_lan, 90_000.0),
-        ("pods reach each other after UDP is blocked", figures.blocked, 15_000.0),
-        ("a transfer's stall after the MTU shrinks", figures.stall, 5_000.0),
+        ("back on the LAN path after a repair", figures.back_on_lan),
+        ("pods reach each other after UDP is blocked", figures.blocked),
+        ("a transfer's stall after the MTU shrinks", figures.stall),
     ];
-    for (name, mut seen, target) in rows {
-        report.add(format!("{name}: p50 of {RUNS}"), seen.percentile(50), "ms", Target::AtMost(target), None);
-        report.add(format!("{name}: longest"), seen.percentile(100), "ms", Target::None, None);
+    for (name, mut seen) in rows {
+        report.add(name, seen.percentile(50), "ms", Some(seen.percentile(100)));
     }
     figures.ratios.sort_by(f64::total_cmp);
-    let what = format!("throughput of the TLS relay, against the UDP relay: p50 of {RUNS}");
-    report.add(what, figures.ratios[RUNS / 2], "×", Target::AtLeast(0.5), None);
+    let what = "throughput of the TLS relay, against the UDP relay";
+    report.add(what, figures.ratios[RUNS / 2], "×", None);
     Ok(())
 }
 

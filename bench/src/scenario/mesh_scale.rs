@@ -10,7 +10,7 @@ use litek8s_controllers::mesh::{Decision, NodeFact, PathReports, decide};
 use litek8s_crds::{PathState, PeerReport, PeerReports, Routes};
 
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 
 const NODES: usize = 1000;
 /// The number of relays, which have public addresses.
@@ -26,9 +26,6 @@ const KIB: f64 = 1024.0;
 /// # Errors
 /// If the decision is not the expected one for this mesh.
 pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
-    report.note(format!(
-        "{NODES} nodes, {RELAYS} of them relays, {HARD} behind routers that open no way to each other: computed, not run."
-    ));
     let mut nodes: Vec<NodeFact> = (0..NODES).map(|place| node(place, NODES)).collect();
     let decision = decide(&nodes, &PathReports::new());
     ensure!(decision.pairs.relayed == HARD * (HARD - 1) / 2, "{:?}", decision.pairs);
@@ -44,12 +41,10 @@ pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
         ("what a node says of its peers", said(&|node| node.reports.to_string().len())),
         ("what it is told of its routes", said(&|node| node.routes.to_string().len())),
     ];
-    report.add("every pair is routed: p50", took.percentile(50), "ms", Target::AtMost(50.0), None);
-    report.add("every pair is routed: longest", took.percentile(100), "ms", Target::None, None);
+    report.add("every pair is routed", took.percentile(50), "ms", Some(took.percentile(100)));
     for (what, sizes) in &texts {
         let most = sizes.iter().max().copied().unwrap_or_default();
-        report.add(format!("{what}: the most"), size(most), "KiB", Target::AtMost(64.0), None);
-        report.add(format!("{what}: of all nodes"), size(sizes.iter().sum()), "KiB", Target::None, None);
+        report.add(format!("{what}: the most"), size(most), "KiB", None);
     }
 
     // All other nodes report the failure at the same time: their paths to the relay, and those through it, are broken.
@@ -75,8 +70,8 @@ pub(crate) fn mesh_scale(report: &mut Report) -> anyhow::Result<()> {
             }
         }
     }
-    report.add("a relay ends: writes to Nodes", writes, "writes", Target::None, None);
-    report.add("a relay ends: annotations that change", size(bytes), "KiB", Target::None, None);
+    report.add("a relay ends: writes to Nodes", writes, "writes", None);
+    report.add("a relay ends: annotations that change", size(bytes), "KiB", None);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use anyhow::Context;
 use litek8s_lab::{Lab, LabOptions, Layout, Member, RunningPod};
 
 use crate::client::Target as Peer;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::mesh::{ONE, OTHER, until};
 use crate::scenario::objects::HANG;
 use crate::scenario::wireguard_go::WireguardGo;
@@ -21,9 +21,6 @@ const PORT: u16 = 7020;
 const MB: f64 = 1e6;
 /// Clock ticks per second in `/proc/stat` (`USER_HZ`), which is 100 on Linux.
 const TICKS: f64 = 100.0;
-/// For MB/s and for s/GB: three times as good as the 350 Mbit/s and 44 s/GB of a tunnel without offloads.
-const TARGETS: [Target; 2] = [Target::AtLeast(3.0 * 350.0 / 8.0), Target::AtMost(44.0 / 3.0)];
-const NO_TARGETS: [Target; 2] = [Target::None, Target::None];
 
 /// Measures each path for `seconds`.
 ///
@@ -56,29 +53,24 @@ async fn measure(report: &mut Report, lab: &Lab, span: Duration) -> anyhow::Resu
 
     let outside =
         lab.topology().reached_at(&OTHER).into_iter().next().context("a node without an address")?;
-    add(report, "between nodes, not encrypted", NO_TARGETS, carry(lab, (&ONE, &OTHER, outside), span)?);
+    add(report, "between nodes, not encrypted", carry(lab, (&ONE, &OTHER, outside), span)?);
     let reference = WireguardGo::between(lab, [&ONE, &OTHER]).await?;
-    report.note(format!("The reference is {}.", reference.version));
-    add(
-        report,
-        "between nodes, by wireguard-go",
-        NO_TARGETS,
-        carry(lab, (&ONE, &OTHER, WireguardGo::address(1)), span)?,
-    );
+    report.note(format!("The peer is {}.", reference.version));
+    add(report, "between nodes, by wireguard-go", carry(lab, (&ONE, &OTHER, WireguardGo::address(1)), span)?);
     drop(reference);
     until(&mut connection, "direct").await?;
     let pods = (&one.member, &other.member, other.address);
-    add(report, "between pods, directly", TARGETS, carry(lab, pods, span)?);
+    add(report, "between pods, directly", carry(lab, pods, span)?);
     lab.lose(&ONE, &OTHER, None)?;
     until(&mut connection, "via server").await?;
-    add(report, "between pods, through a relay", NO_TARGETS, carry(lab, pods, span)?);
+    add(report, "between pods, through a relay", carry(lab, pods, span)?);
     Ok(())
 }
 
 /// Reports bytes per second, and the CPU seconds that the whole machine spent per gigabyte.
-fn add(report: &mut Report, what: &str, [of_rate, of_cost]: [Target; 2], (rate, cost): (f64, f64)) {
-    report.add(format!("one connection {what}"), rate / MB, "MB/s", of_rate, None);
-    report.add(format!("one connection {what}: processor time"), cost, "s/GB", of_cost, None);
+fn add(report: &mut Report, what: &str, (rate, cost): (f64, f64)) {
+    report.add(format!("one connection {what}"), rate / MB, "MB/s", None);
+    report.add("… CPU time", cost, "s/GB", None);
 }
 
 pub(super) fn carry(

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::objects::{self, PORT, SUITE};
 use crate::scenario::vip::{responder, start, until_answered};
 
@@ -86,9 +86,8 @@ async fn planned(report: &mut Report, lab: &Lab, connection: &mut Connection) ->
         overlap += seen.overlap();
     }
     let name = format!("{MOVES} planned moves");
-    report.add(format!("{name}: gap p50"), gaps.percentile(50), "ms", Target::AtMost(150.0), None);
-    report.add(format!("{name}: longest gap"), gaps.percentile(100), "ms", Target::None, None);
-    report.add(format!("{name}: overlap"), count(overlap), "ms", Target::AtMost(0.0), None);
+    report.add(format!("{name}: gap"), gaps.percentile(50), "ms", Some(gaps.percentile(100)));
+    report.add(format!("{name}: overlap"), count(overlap), "ms", None);
     Ok(())
 }
 
@@ -145,9 +144,9 @@ async fn reloads(
         less.iter().for_each(|failure| eprintln!("  {failure}"));
     }
     let name = format!("{RELOADS} reloads of nftables under load");
-    report.add(format!("{name}: connections"), count(answered + failed), "connections", Target::None, None);
-    report.add(format!("{name}: failed"), count(failed), "connections", Target::AtMost(0.0), None);
-    report.add(format!("{name}: with a packet lost"), count(late), "connections", Target::None, None);
+    report.add(format!("{name}: connections"), count(answered + failed), "", None);
+    report.add(format!("{name}: failed"), count(failed), "", None);
+    report.add(format!("{name}: with a packet lost"), count(late), "", None);
     Ok(())
 }
 

@@ -1,5 +1,8 @@
-//! The policy compiler in a large cluster: what one pod's change costs, and which nodes it is written to. No server
-//! runs; the compiler is called directly, and its writes are stored and acknowledged outside the measured time.
+//! The NetworkPolicy compiler is called directly, with 10,000 pods on 100 nodes and 1,000 policies of ten pods each. No
+//! server runs.
+//!
+//! Each policy accepts two other applications and a monitor on a named port, and may reach two applications and DNS.
+//! The compiler's writes for a pod's change are stored and acknowledged outside the measured time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,7 +14,7 @@ use litek8s_policy_compiler::{Cluster, Compiler, Write};
 use serde_json::{Value, from_value, json};
 
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 
 const NODES: usize = 100;
 const PODS: usize = 10_000;
@@ -28,10 +31,6 @@ const RUNS: usize = 100;
 /// # Errors
 /// If a change is written to a node that it does not concern, or to more than one object of a node.
 pub(crate) fn policy_compiler(report: &mut Report) -> anyhow::Result<()> {
-    report.note(format!(
-        "{PODS} pods on {NODES} nodes, and {APPS} policies. Each selects ten pods, accepts two other applications and a \
-         monitor on a named port, and may reach two applications and DNS: computed, not run."
-    ));
     let mut random = Random(1);
     let nodes: Vec<usize> = (0..PODS).map(|_| random.below(NODES)).collect();
     let namespace = |number| json!({"metadata": {"name": format!("team-{number}")}});
@@ -45,11 +44,11 @@ pub(crate) fn policy_compiler(report: &mut Report) -> anyhow::Result<()> {
     let begin = Instant::now();
     let mut api = Api { compiler: cluster.compiler(), stored: BTreeMap::new(), revision: 0 };
     let (first, _) = api.change(|_| ());
-    report.add("everything compiled and stored", begin.elapsed().as_secs_f64(), "s", Target::None, None);
-    report.add("of that, planning the writes", first.as_secs_f64(), "s", Target::None, None);
+    report.add("everything compiled and stored", begin.elapsed().as_secs_f64(), "s", None);
+    report.add("of that, planning the writes", first.as_secs_f64(), "s", None);
     let largest = api.stored.values().map(|object| json!(object).to_string().len()).max().unwrap_or(0);
-    report.add("objects", api.stored.len() as f64, "", Target::None, None);
-    report.add("largest object", largest as f64 / 1024.0, "KiB", Target::AtMost(1536.0), None);
+    report.add("objects", api.stored.len() as f64, "", None);
+    report.add("largest object", largest as f64 / 1024.0, "KiB", None);
 
     for (what, is_monitor) in [("a pod gets a new address", false), ("so does a peer of every node", true)] {
         let (mut took, mut written, mut own_bytes) = (Latencies::default(), 0, 0);
@@ -72,11 +71,10 @@ pub(crate) fn policy_compiler(report: &mut Report) -> anyhow::Result<()> {
             let own = format!("node-{}", nodes[number]);
             own_bytes += puts.iter().find(|(node, _)| *node == own).map_or(0, |(_, bytes)| *bytes);
         }
-        report.add(format!("{what}: p50"), took.percentile(50), "ms", Target::None, None);
-        report.add(format!("{what}: p99"), took.percentile(99), "ms", Target::AtMost(5.0), None);
-        report.add(format!("{what}: nodes written to"), written as f64 / RUNS as f64, "", Target::None, None);
+        report.add(what, took.percentile(50), "ms", Some(took.percentile(99)));
+        report.add("… nodes written to", written as f64 / RUNS as f64, "", None);
         let own = own_bytes as f64 / RUNS as f64 / 1024.0;
-        report.add(format!("{what}: written to its own node"), own, "KiB", Target::None, None);
+        report.add("… written to its own node", own, "KiB", None);
     }
     Ok(())
 }

@@ -1,5 +1,9 @@
-//! Pods and custom objects of ordinary size, in the forms that kubectl and client-go ask for: the processor time of each
-//! request, beside that of kube-apiserver and etcd.
+//! The server's CPU time for one request, with 1,000 pods and 1,000 custom objects of ordinary size, beside
+//! kube-apiserver and etcd. Only litek8s also runs controllers, and collects its own metrics.
+//!
+//! The requests have the forms that kubectl and client-go use. Lists have `resourceVersion=0`, which kube-apiserver
+//! answers from its cache. Both servers first get an application with three pods, three NetworkPolicies and a Service
+//! with an external IP. The measurement begins when litek8s' controllers have acted on it.
 
 pub(super) mod manifests;
 
@@ -13,7 +17,7 @@ use serde_json::{Value, json};
 use crate::Options;
 use crate::client::{Connection, Target as Peer};
 use crate::processor::Meter;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::api::JSON;
 use crate::scenario::application::compiled_pods;
 use crate::scenario::comparison::{Row, compare};
@@ -35,9 +39,8 @@ const LISTS: usize = 5;
 const SELECTIONS: usize = 100;
 /// How long a server has for the work that follows an answer, such as sending events.
 const AFTERMATH: Duration = Duration::from_millis(100);
-const TARGET: Target = Target::Times(5.0);
 
-/// Measures both servers, and returns the ratios.
+/// Measures both servers.
 ///
 /// # Errors
 /// When a server does not start or refuses a request.
@@ -45,12 +48,7 @@ pub(crate) async fn real_objects(
     report: &mut Report,
     binary: &Path,
     options: &Options,
-) -> anyhow::Result<Vec<f64>> {
-    report.note(format!(
-        "Processor time of the server for one request, with {0} pods and {0} custom objects. A whole list is read \
-         {LISTS} times. Lists have `resourceVersion=0`, which kube-apiserver answers from its cache.",
-        options.pods
-    ));
+) -> anyhow::Result<()> {
     compare(report, binary, options, async |peer, processes| measure(peer, processes, options.pods).await)
         .await
 }
@@ -102,7 +100,7 @@ async fn measure(peer: &Peer, processes: &[u32], count: usize) -> anyhow::Result
     run.lists("custom objects", WIDGETS, &[forms[0], forms[2], forms[3]]).await?;
     run.selection("list custom objects by a field", WIDGETS, "fieldSelector=spec.zone%3Dzone-1").await?;
     let what = "resident memory after all that".to_owned();
-    run.rows.push(Row { what, value: resident_mib(processes)?, unit: "MiB", target: TARGET });
+    run.rows.push(Row { what, value: resident_mib(processes)?, unit: "MiB" });
     run.write_under_policy(count..count + count.div_ceil(4)).await?;
     Ok(run.rows)
 }
@@ -196,7 +194,7 @@ impl Run<'_> {
     async fn record(&mut self, what: &str, count: usize, begin: f64) -> anyhow::Result<()> {
         tokio::time::sleep(AFTERMATH).await;
         let value = (self.meter.read()?.server - begin) * 1e3 / f64::from(u32::try_from(count)?);
-        self.rows.push(Row { what: what.to_owned(), value, unit: "ms", target: TARGET });
+        self.rows.push(Row { what: what.to_owned(), value, unit: "ms" });
         Ok(())
     }
 }

@@ -1,6 +1,5 @@
-//! A large cluster: a thousand VIPs of a hundred Services, on a hundred hollow nodes whose agents only talk to the API.
-//!
-//! The hollow agents run in this process, and thus share the CPUs with the measured server.
+//! The controllers place 1,000 VIPs of 100 Services on 100 hollow nodes, whose agents only talk to the API. Those
+//! agents share the CPUs with the server.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use serde_json::Value;
 
 use crate::client::{Connection, Target as Peer};
 use crate::processor::Meter;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::objects::{self, HANG, SUITE, until};
 use crate::server::Server;
 
@@ -53,41 +52,33 @@ pub(crate) async fn scale(report: &mut Report, binary: &Path) -> anyhow::Result<
         .await?;
     let (ready, used) = (begin.elapsed(), meter.since(used)?);
     let after = samples(&mut connection).await?;
-    let name = format!("{VIPS} VIPs on {NODES} nodes");
-    let mut add = |what: &str, value: f64, unit, target| {
-        report.add(format!("{name}: {what}"), value, unit, target, None)
-    };
+    let mut add = |what: &str, value: f64, unit| report.add(what, value, unit, None);
     let seconds = created.duration_since(begin).as_secs_f64();
-    add("configured to last VipAddress created", seconds, "s", Target::AtMost(1.0));
-    add("configured to last Service ready", ready.as_secs_f64(), "s", Target::None);
-    add("processor time of server and controllers", used.server, "s", Target::None);
-    add("processor time of the hollow agents", used.client, "s", Target::None);
-    for (what, verb, resource, target) in [
-        ("creates of VipAddresses", "create", "vipaddresses", Target::AtMost(1e3)),
-        ("statuses of Services written", "patch", "services/status", Target::None),
-        ("Events written", "create", "events", Target::None),
+    add("configured to last VipAddress created", seconds, "s");
+    add("configured to last Service ready", ready.as_secs_f64(), "s");
+    add("processor time of server and controllers", used.server, "s");
+    add("processor time of the hollow agents", used.client, "s");
+    for (what, verb, resource) in [
+        ("creates of VipAddresses", "create", "vipaddresses"),
+        ("statuses of Services written", "patch", "services/status"),
+        ("Events written", "create", "events"),
     ] {
         let count = asked(&after, verb, resource) - asked(&before, verb, resource);
-        add(what, count, "requests", target);
+        add(what, count, "requests");
     }
     let decided = |what: &str| {
         let name = format!("litek8s_vip_decision_seconds_{what}");
         after.sum(&name, &[]) - before.sum(&name, &[])
     };
-    add("decisions", decided("count"), "decisions", Target::None);
-    add("mean time of a decision", 1e3 * decided("sum") / decided("count"), "ms", Target::None);
+    add("decisions", decided("count"), "");
+    add("mean time of a decision", 1e3 * decided("sum") / decided("count"), "ms");
 
     let (before, used) = (samples(&mut connection).await?, meter.read()?);
     tokio::time::sleep(IDLE).await;
     let used = meter.since(used)?;
     let after = samples(&mut connection).await?;
-    add("writes while nothing happens", writes(&after) - writes(&before), "requests", Target::AtMost(0.0));
-    add(
-        "server and controllers, nothing happens",
-        100.0 * used.server / IDLE.as_secs_f64(),
-        "% of a core",
-        Target::None,
-    );
+    add("writes while nothing happens", writes(&after) - writes(&before), "requests");
+    add("server and controllers, nothing happens", 100.0 * used.server / IDLE.as_secs_f64(), "% of a core");
     Ok(())
 }
 

@@ -1,5 +1,9 @@
-//! A public server and two behind NAT, with default timers: how long writes pause when the leader's site is lost, and
-//! whether the leader stays while nothing happens.
+//! Three servers, one public and two behind NAT, are 40 ms apart and have the default timers. In `sites`, the leader's
+//! machine and router lose power while a client in each other site writes without a pause. `quiet-sites` leaves the
+//! servers alone.
+//!
+//! The servers are also nodes, and the NATs are port-restricted. A round counts the longest time between two
+//! acknowledgements of either client.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::client::Target as Server;
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,7 +31,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// # Errors
 /// If the cluster does not start, or does not recover.
 pub(crate) async fn sites(report: &mut Report, binary: &Path, rounds: u32) -> anyhow::Result<()> {
-    let (lab, _latency) = start(report, binary, "benchsites").await?;
+    let (lab, _latency) = start(binary, "benchsites").await?;
     let (mut pauses, mut public) = (Latencies::default(), 0);
     for _ in 0..rounds {
         let leader = await_redundancy(&lab).await?;
@@ -36,14 +40,9 @@ pub(crate) async fn sites(report: &mut Report, binary: &Path, rounds: u32) -> an
         pauses.record(pause);
         public += u32::from(leader == Member::Server);
     }
-    report.note(format!(
-        "The leader's machine and router lose their power {rounds} times, {public} of them in the public site. A client in \
-         each other site writes without a pause; a round counts the longest time between two acknowledgements of either."
-    ));
-    for (name, part) in [("median", 50), ("longest", 100)] {
-        let what = format!("writes pause when the leader's site is lost, {name}");
-        report.add(what, pauses.percentile(part), "ms", Target::AtMost(3_000.0), None);
-    }
+    report.note(format!("The leader was in the public site in {public} of {rounds} rounds."));
+    let what = "writes pause when the leader's site is lost";
+    report.add(what, pauses.percentile(50), "ms", Some(pauses.percentile(100)));
     lab.down()
 }
 
@@ -52,18 +51,15 @@ pub(crate) async fn sites(report: &mut Report, binary: &Path, rounds: u32) -> an
 /// # Errors
 /// If the cluster does not start, or is not whole at the end.
 pub(crate) async fn quiet_sites(report: &mut Report, binary: &Path, minutes: u64) -> anyhow::Result<()> {
-    let (lab, _latency) = start(report, binary, "benchquiet").await?;
+    let (lab, _latency) = start(binary, "benchquiet").await?;
     let before = term(&lab).await?;
     sleep(Duration::from_secs(60 * minutes)).await;
     let elections = term(&lab).await? - before;
-    report.add(format!("elections in {minutes} quiet minutes"), elections, "", Target::AtMost(0.0), None);
+    report.add(format!("elections in {minutes} quiet minutes"), elections, "", None);
     lab.down()
 }
 
-async fn start(report: &mut Report, binary: &Path, name: &str) -> anyhow::Result<(Lab, Latency)> {
-    report.note(format!(
-        "Three servers that are nodes: one public, two behind port-restricted NATs. The round trip between any two is {ROUND_TRIP:?}."
-    ));
+async fn start(binary: &Path, name: &str) -> anyhow::Result<(Lab, Latency)> {
     let layout =
         Layout { servers: 3, servers_are_nodes: true, homes: vec![Home::default(); 2], ..Layout::default() };
     let options =

@@ -1,5 +1,8 @@
-//! VIPs in a dev cluster with one node: how soon a new VIP answers, how long it takes to fill a node, and how quickly a
-//! flushed ruleset is repaired.
+//! VIPs in a dev cluster, with the program read from disk as after a boot. The first rows are medians of five runs. The
+//! 127 VIPs belong to one Service, which takes much less time than a Service for each.
+//!
+//! While the program is still cached from being written, about 3 MB more of it count as resident. `moves.rs` measures
+//! the planned moves and the reloads.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +17,7 @@ use tokio::process::{Child, Command};
 
 use crate::client::{Connection, Target as Peer};
 use crate::latency::Latencies;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::objects::{self, FULL, HANG, PORT};
 
 /// The node that holds the VIPs.
@@ -32,10 +35,9 @@ const AT_REST: Duration = Duration::from_secs(70);
 pub(crate) async fn vip(report: &mut Report, binary: &Path) -> anyhow::Result<()> {
     eprintln!("VIPs of one node");
     evict(binary)?;
-    report.note("The program is read from disk, as after a boot. While it is cached from being written, about 3 MB more of it count as resident.".to_owned());
     let begin = Instant::now();
     let lab = start("bench", 1, binary).await?;
-    report.add("dev cluster of one node up", begin.elapsed().as_secs_f64(), "s", Target::None, None);
+    report.add("dev cluster of one node up", begin.elapsed().as_secs_f64(), "s", None);
     let result = measure(report, &lab, binary).await;
     // The cluster is removed even after an error; the first error is returned.
     result.and(lab.down())
@@ -93,9 +95,8 @@ async fn measure(report: &mut Report, lab: &Lab, binary: &Path) -> anyhow::Resul
         objects::withdraw(&mut connection, &name).await?;
         objects::gone(&mut connection).await?;
     }
-    let second = Target::AtMost(1_000.0);
-    report.add("VIP created to answered from outside", answers.percentile(50), "ms", second, None);
-    report.add("ruleset flushed to ruleset back", repairs.percentile(50), "ms", second, None);
+    report.add("VIP created to answered from outside", answers.percentile(50), "ms", None);
+    report.add("ruleset flushed to ruleset back", repairs.percentile(50), "ms", None);
 
     let (mut programmed, mut announced, mut again) =
         (Latencies::default(), Latencies::default(), Latencies::default());
@@ -121,15 +122,15 @@ async fn measure(report: &mut Report, lab: &Lab, binary: &Path) -> anyhow::Resul
         objects::gone(&mut connection).await?;
     }
     let figures = [
-        ("first created to last programmed", programmed.percentile(50) / 1e3, "s", Target::AtMost(2.0)),
-        ("announced, first to last", announced.percentile(50) / 1e3, "s", Target::AtMost(1.0)),
-        ("announced by a new agent, first to last", again.percentile(50), "ms", Target::AtMost(100.0)),
-        ("resident memory of its agent, just started", starting, "MB", Target::None),
-        ("resident memory of its agent, at rest", resident, "MB", Target::AtMost(20.0)),
-        ("of that its own, without the program's file", own, "MB", Target::None),
+        ("first created to last programmed", programmed.percentile(50) / 1e3, "s"),
+        ("announced, first to last", announced.percentile(50) / 1e3, "s"),
+        ("announced by a new agent, first to last", again.percentile(50), "ms"),
+        ("resident memory of its agent, just started", starting, "MB"),
+        ("resident memory of its agent, at rest", resident, "MB"),
+        ("of that its own, without the program's file", own, "MB"),
     ];
-    for (what, value, unit, target) in figures {
-        report.add(format!("{FULL} VIPs on one node: {what}"), value, unit, target, None);
+    for (what, value, unit) in figures {
+        report.add(format!("{FULL} VIPs: {what}"), value, unit, None);
     }
     Ok(())
 }

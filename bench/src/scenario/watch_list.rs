@@ -10,7 +10,7 @@ use http::Method;
 use http_body_util::BodyExt as _;
 
 use crate::client::Target as Peer;
-use crate::report::{Report, Target};
+use crate::report::Report;
 use crate::scenario::fanout;
 
 /// How many clients list the large collection.
@@ -38,9 +38,9 @@ pub(super) async fn run(report: &mut Report, peer: &Peer, path: &str) -> anyhow:
     let ((took, read), mut delays) = tokio::try_join!(everything, others)?;
     let mebibytes = read.iter().sum::<usize>() >> 20;
     let what = format!("{CLIENTS} clients watch a collection from its beginning, {mebibytes} MiB in all");
-    report.add(what, took.as_secs_f64(), "s", Target::None, None);
+    report.add(what, took.as_secs_f64(), "s", None);
     let what = format!("watch delay p99 of another kind meanwhile, {OTHERS} watchers");
-    report.add(what, delays.percentile(99), "ms", Target::AtMost(200.0), None);
+    report.add(what, delays.percentile(99), "ms", None);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use litek8s_lab::{Lab, Member};
 
 use super::VIP;
 
-pub(super) const COUNT: usize = 8;
+const COUNT: usize = 8;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// A connection that is silent for this long counts as broken.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,30 +1,26 @@
 //! The machine on which the figures were measured; without it, they cannot be compared.
 
-use std::{fmt, fs};
+use std::fs;
 
 use serde::Serialize;
 
 /// Properties of the machine that affect the figures.
 #[derive(Debug, Serialize)]
-pub(crate) struct Facts {
+pub(crate) struct Machine {
     /// Model name of the first processor.
-    pub(crate) cpu: String,
+    cpu: String,
     /// Processors online.
-    pub(crate) cores: usize,
+    cores: usize,
     /// Memory in MiB.
-    pub(crate) memory_mib: u64,
+    memory_mib: u64,
     /// Kernel version.
-    pub(crate) kernel: String,
+    kernel: String,
     /// One-minute load average when the run began: the machines are shared.
-    pub(crate) load: String,
-    /// Median of 50 writes of 4 KiB made durable with fdatasync in the temporary directory, in microseconds.
-    pub(crate) fdatasync_us: u64,
-    /// Seconds since the Unix epoch when the run began.
-    pub(crate) unix_time: u64,
+    load: f64,
 }
 
-impl Facts {
-    /// Reads them from `/proc` and one short disk probe.
+impl Machine {
+    /// Reads them from `/proc`.
     pub(crate) fn read() -> Self {
         Self {
             cpu: field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".into()),
@@ -33,27 +29,8 @@ impl Facts {
                 .and_then(|line| line.split_whitespace().next().and_then(|kib| kib.parse::<u64>().ok()))
                 .map_or(0, |kib| kib / 1024),
             kernel: release(&first_word("/proc/sys/kernel/osrelease")),
-            load: first_word("/proc/loadavg"),
-            fdatasync_us: fdatasync().unwrap_or(0),
-            unix_time: std::time::SystemTime::now()
-                .duration_since(std::time::UNIX_EPOCH)
-                .map_or(0, |age| age.as_secs()),
+            load: first_word("/proc/loadavg").parse().unwrap_or_default(),
         }
-    }
-}
-
-impl fmt::Display for Facts {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cores = match self.cores {
-            1 => "One core".to_owned(),
-            2 => "Two cores".to_owned(),
-            more => format!("{more} cores"),
-        };
-        write!(
-            formatter,
-            "{cores} ({}), {} MiB of memory, Linux {}, load {}, fdatasync of 4 KiB {} µs",
-            self.cpu, self.memory_mib, self.kernel, self.load, self.fdatasync_us
-        )
     }
 }
 
@@ -73,7 +50,11 @@ fn first_word(path: &str) -> String {
     text.split_whitespace().next().unwrap_or("unknown").to_owned()
 }
 
-fn fdatasync() -> std::io::Result<u64> {
+/// A note on the disk of the temporary directory, on which durable writes depend: the median of 50 syncs.
+///
+/// # Errors
+/// When a file cannot be written there.
+pub(crate) fn disk_note() -> std::io::Result<String> {
     use std::io::Write as _;
     let path = std::env::temp_dir().join(format!("litek8s-bench-{}", std::process::id()));
     let mut file = fs::File::create(&path)?;
@@ -86,5 +67,5 @@ fn fdatasync() -> std::io::Result<u64> {
     }
     fs::remove_file(&path)?;
     times.sort_unstable();
-    Ok(u64::try_from(times[times.len() / 2].as_micros()).unwrap_or(u64::MAX))
+    Ok(format!("The disk syncs 4 KiB in {} µs.", times[times.len() / 2].as_micros()))
 }
