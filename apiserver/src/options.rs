@@ -168,7 +168,8 @@ pub struct ControllerOptions {
     /// servers.
     #[arg(long)]
     pub disable_network_policy: bool,
-    /// How long a node may go without reporting before it is marked unreachable. Nodes report every 10s.
+    /// How long a node may go without reporting before it is marked unreachable. Agents report every 2s,
+    /// and kubelets every 10s.
     #[arg(long, value_name = "DURATION", default_value = "40s", value_parser = node_grace)]
     pub node_monitor_grace_period: Duration,
     /// How long a new pod stays on a node that is not ready, unless it has a toleration of its own.
