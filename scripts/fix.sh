@@ -11,6 +11,8 @@ cargo build --quiet --workspace --example manifests
 say "command reference"
 cargo build --quiet --workspace --bins
 "$(scripts/target-dir.sh)/debug/litek8s" reference >docs/reference/cli.md
+say "labels, reasons and metrics"
+python3 scripts/reference.py --write
 say "chart"
 PATH="$PWD/.tools/bin:$PATH" python3 scripts/check-chart.py --write
 say "format"

@@ -1,4 +1,29 @@
 //! The server's metrics, under the names that dashboards for kube-apiserver use.
+//!
+//! # Metrics: API server
+//!
+//! - `litek8s_snapshot_last_success_timestamp_seconds` (gauge): The Unix time at which a scheduled cluster snapshot
+//!   was last written.
+//! - `serviceaccount_stale_tokens_total` (counter): Requests with a pod's token that should have been replaced by
+//!   now.
+//! - `litek8s_snapshot_failures_total` (counter): Scheduled cluster snapshots that could not be written.
+//!
+//! # Metrics: API server, as in Kubernetes
+//!
+//! - `apiserver_request_total`, `apiserver_request_duration_seconds`, `apiserver_response_sizes`,
+//!   `apiserver_request_terminations_total`: Requests, their duration, the size of their responses, and those refused
+//!   for load.
+//! - `apiserver_request_sli_duration_seconds`: The duration of requests without webhooks and queues, and without
+//!   watches, streams and dry runs.
+//! - `apiserver_current_inflight_requests`, `apiserver_longrunning_requests`: Requests being answered, and open
+//!   watches and streams.
+//! - `apiserver_client_certificate_expiration_seconds`: How long the client certificates of requests were still
+//!   valid.
+//! - `apiserver_audit_event_total`, `apiserver_audit_error_total`: Events given to the audit log, and those that it
+//!   did not take.
+//! - `aggregator_unavailable_apiservice`, `aggregator_unavailable_apiservice_total`: Whether an APIService is
+//!   unavailable, and how often it became so.
+//! - `kubernetes_build_info`: The version of Kubernetes.
 
 mod admission;
 mod family;

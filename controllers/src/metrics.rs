@@ -1,4 +1,8 @@
 //! Prometheus metrics that all controllers share; each controller defines its own beside its code.
+//!
+//! # Metrics: Controllers
+//!
+//! - `litek8s_controllers_leading` (gauge): 1 in the process that holds the controllers' Lease.
 
 use litek8s_daemon::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;

@@ -1,4 +1,9 @@
 //! Counts the controllers' requests to the API by verb and resource. Requests pass unchanged.
+//!
+//! # Metrics: Controllers
+//!
+//! - `litek8s_controllers_requests_total` (counter, by `verb`, `resource`): The controllers' requests to the API, by
+//!   RBAC verb and resource.
 
 use http::{Method, Request};
 use kube::{Client, Config};

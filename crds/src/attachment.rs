@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Finding;
 
-/// Annotation of an agent's Lease: [`AttachmentReports`] as JSON. Agents up to 0.2.0 do not write it.
+/// Annotation of an agent's Lease: the networks that its node is attached to ([`AttachmentReports`]), as JSON.
 pub const ANNOTATION: &str = "netwrangler.dev/attachments";
 
 /// By the name of the VipNetwork.

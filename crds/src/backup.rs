@@ -25,12 +25,12 @@ pub const PASSWORD_KEY: &str = "RESTIC_PASSWORD";
 /// It must never be sent to a node.
 pub const SNAPSHOT_PASSPHRASE_KEY: &str = "SNAPSHOT_PASSPHRASE";
 
-/// On a claim, by its owner: `false` excludes it from backups.
+/// Annotation of a PVC, by the user: `false` excludes it from backups.
 pub const ANNOTATION_BACKUP: &str = "litek8s.dev/backup";
-/// On a claim, by its owner: the paths that its backups leave out, separated by commas or line ends.
+/// Annotation of a PVC, by the user: the paths that its backups leave out, separated by commas or line ends.
 pub const ANNOTATION_EXCLUDE: &str = "litek8s.dev/backup-exclude";
-/// On the BackupConfig: a new value starts a run. It is any word, and then optionally the only claims to back up, as
-/// `NAMESPACE/NAME`, all separated by spaces.
+/// Annotation of the BackupConfig, by the user: a new value starts a run. It is any word, and then optionally the
+/// only claims to back up, as `NAMESPACE/NAME`, all separated by spaces.
 pub const ANNOTATION_REQUEST: &str = "litek8s.dev/backup-request";
 /// On the BackupConfig: reports that the repository is damaged. It is a new word, then optionally the repository's ID, and
 /// then a message, all separated by spaces.
@@ -39,11 +39,11 @@ pub const ANNOTATION_DAMAGE_REPORT: &str = "litek8s.dev/backup-damage-report";
 /// their snapshots as the status has them, all separated by spaces.
 pub const ANNOTATION_CHECK_REPORT: &str = "litek8s.dev/backup-check-report";
 
-/// The condition that the configuration is valid, and that the repository could be opened at the last attempt.
+/// Condition of the BackupConfig: it is valid, and the repository could be opened at the last attempt.
 pub const READY: &str = "Ready";
-/// The condition that the last attempt succeeded for the server's snapshot and for every claim.
+/// Condition of the BackupConfig: the last attempt succeeded for the server's snapshot and for every claim.
 pub const BACKED_UP: &str = "BackedUp";
-/// The condition that the repository passed its last check, and that expired backups were removed.
+/// Condition of the BackupConfig: the repository passed its last check, and expired backups were removed.
 pub const MAINTAINED: &str = "Maintained";
 
 /// Where backups go, when, and how many are kept.

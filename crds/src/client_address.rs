@@ -6,11 +6,13 @@ use k8s_openapi::api::core::v1::{Node, NodeSystemInfo, Service};
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
-/// Annotation of a Service: with `true`, its pods see the addresses of clients that have reached another node.
+/// Annotation of a Service, by the user: with `true`, its pods see the addresses of clients that have reached another
+/// node.
 pub const ANNOTATION_PRESERVE: &str = "litek8s.dev/preserve-client-address";
-/// Annotation of a Node, by its agent, while a Service needs the tunnel: a [`TunnelReport`].
+/// Annotation of a Node, by its agent: the state of its tunnel ([`TunnelReport`]), while a Service needs one.
 pub const ANNOTATION_TUNNEL: &str = "litek8s.dev/client-address-tunnel";
-/// Condition of a Service with [`ANNOTATION_PRESERVE`], by the API server: whether all ready nodes have the tunnel.
+/// Condition of a Service, by the API server: whether all ready nodes have the tunnel that [`ANNOTATION_PRESERVE`]
+/// needs.
 pub const CONDITION_PRESERVED: &str = "litek8s.dev/ClientAddressPreserved";
 
 /// The major and minor version from which every agent has the tunnel.

@@ -79,9 +79,9 @@ pub struct MeshPeerStatus {
 }
 
 impl MeshPeer {
-    /// The type of the condition that says whether the relay accepts the device.
+    /// Condition of a MeshPeer: the relay accepts the device.
     pub const READY: &str = "Ready";
-    /// The type of the condition that says whether the device has a session.
+    /// Condition of a MeshPeer: the device has a session.
     pub const CONNECTED: &str = "Connected";
     /// The reason of [`Self::READY`] while the relay has not confirmed the device.
     pub const PENDING: &str = "Pending";

@@ -7,11 +7,14 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-/// The `InternalIP`s that were in a VipGateway's destination when the node reported them. No gateway exempts them.
+/// Annotation of a Node: the `InternalIP`s that were in a VipGateway's destination when the node reported them. No
+/// gateway exempts them.
 pub const ANNOTATION_GATEWAY_ADDRESSES: &str = "litek8s.dev/unconfirmed-for-gateways";
-/// The addresses that a VipNetwork had reserved when the node reported them. They can still become VIPs.
+/// Annotation of a Node: the addresses that a VipNetwork had reserved when the node reported them. They can still
+/// become VIPs.
 pub const ANNOTATION_VIP_ADDRESSES: &str = "litek8s.dev/unconfirmed-for-vips";
-/// Present if the name that the node chose may be another host's in DNS. Queries for it are forwarded.
+/// Annotation of a Node: present if the name that the node chose may be another host's in DNS. Queries for it are
+/// forwarded.
 pub const ANNOTATION_NAME: &str = "litek8s.dev/unconfirmed-name";
 
 /// What follows the owner's name when the API server or the chart's admission policy refuses a node's WireGuard key.

@@ -13,8 +13,10 @@ use serde_json::Value;
 use crate::host_ports::Port;
 use crate::names;
 
-/// Annotation of a LoadBalancer Service, by the API server: the node ports that it has allocated, such as
-/// `30976/TCP,31000/UDP`. The server never writes an empty value. With that, the owner asks for all of the node ports.
+/// Annotation of a LoadBalancer Service, by the user: an empty value opens its node ports to all clients. Otherwise
+/// the API server lists those that it has allocated, such as `30976/TCP,31000/UDP`.
+///
+/// The server never writes an empty value.
 pub const ANNOTATION_ALLOCATED: &str = "litek8s.dev/allocated-node-ports";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 

@@ -10,13 +10,13 @@ pub const DEFINITION: &str = "notifications.litek8s.dev";
 pub const NAME: &str = "default";
 /// The namespace of its Secret.
 pub const SECRET_NAMESPACE: &str = "kube-system";
-/// On the Notification: a new value sends a test message. It is any word, and then optionally the only receivers to
-/// test, all separated by spaces.
+/// Annotation of the Notification, by the user: a new value sends a test message. It is any word, and then optionally
+/// the only receivers to test, all separated by spaces.
 pub const ANNOTATION_TEST: &str = "litek8s.dev/notification-test";
 
-/// The condition that there is a receiver, that the Secret is valid for each one, and that the checks run.
+/// Condition of the Notification: there is a receiver, the Secret is valid for each one, and the checks run.
 pub const READY: &str = "Ready";
-/// The condition that every receiver accepted the last request that it was sent.
+/// Condition of the Notification: every receiver accepted the last request that it was sent.
 pub const DELIVERED: &str = "Delivered";
 
 /// Where messages go, and which problems are reported.

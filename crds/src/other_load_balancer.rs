@@ -3,6 +3,10 @@
 //!
 //! The status alone does not tell a running controller from one that was uninstalled, so only its reactions count. The
 //! result is kept in a condition, and outlasts the controller's process.
+//!
+//! # Reasons: Services
+//!
+//! - `OtherLoadBalancer`: Another controller kept overwriting the addresses, so the Service is left to it.
 
 use std::collections::BTreeMap;
 

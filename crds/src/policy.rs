@@ -57,10 +57,11 @@ pub const SET_API_SERVICE: Id = Id(u64::MAX);
 /// The set with the addresses and ports of that Service's ready endpoints. No policy names it.
 pub const SET_API_ENDPOINTS: Id = Id(u64::MAX - 1);
 
-/// Annotation of a NetworkPolicy or ClusterNetworkPolicy: with `true` it changes no verdict, and nodes count and log
-/// what they would drop if it were enforced.
+/// Annotation of a NetworkPolicy or ClusterNetworkPolicy, by the user: with `true` it changes no verdict, and nodes
+/// count and log what they would drop if it were enforced.
 pub const ANNOTATION_AUDIT: &str = "litek8s.dev/audit";
-/// Annotation of a Pod, by the API server when the pod gets its node: a [`Fence`].
+/// Annotation of a Pod, by the API server: the newest policies that existed when the pod got its node ([`Fence`]),
+/// and that it waits for.
 pub const ANNOTATION_FENCE: &str = "litek8s.dev/policy-fence";
 
 /// The definition of [`NodePolicy`].

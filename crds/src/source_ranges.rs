@@ -18,8 +18,8 @@ pub fn source_ranges(service: &Service) -> Option<Vec<&str>> {
     (!annotation.is_empty()).then(|| annotation.split(',').map(str::trim).collect())
 }
 
-/// Annotation of the Service `default/kubernetes`: the networks, separated by commas, that reach all cluster IPs besides
-/// nodes, pods and peers. If it is empty or missing, no other network does.
+/// Annotation of the Service `default/kubernetes`, by the user: the networks, separated by commas, that reach all
+/// cluster IPs besides nodes, pods and peers. If it is empty or missing, no other network does.
 pub const ANNOTATION_CLUSTER_IP_SOURCES: &str = "litek8s.dev/cluster-ip-source-ranges";
 
 /// The entries of a value of [`ANNOTATION_CLUSTER_IP_SOURCES`]. One that is no network is returned as it is written.

@@ -1,4 +1,12 @@
 //! Each claim's last good backup, and the backups that fail. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `BackupFailed`, `ServerBackupFailed`, `MaintenanceFailed`: The backup of a PVC or of the cluster snapshot, or
+//!   the repository's maintenance, has failed.
+//! - `RepositoryDamaged`: Files of the repository are missing or corrupt.
+//! - `BackupsSuspended`: Backups are suspended.
+//! - `BackupOverdue`: A backup that was due has not started.
 
 mod coverage;
 

@@ -1,5 +1,12 @@
 //! What a pod calls: the Services that its variables, arguments and ConfigMaps name. A name proves no call, so what is
 //! wrong with one is shown only in a chain, unless the pod's log or a drop confirms it. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `UnknownService`, `UnknownServicePort`: A pod calls a Service or a port that does not exist.
+//! - `NoClusterDNS`: A pod calls a Service by name, but does not use the cluster's DNS.
+//! - `NoLocalEndpoint`: `internalTrafficPolicy: Local` leaves the caller's node without an endpoint.
+//! - `CallDenied`: A network policy blocks a pod's call to a Service.
 
 mod denied;
 mod hosts;

@@ -1,4 +1,11 @@
 //! Why a PersistentVolumeClaim has no volume. One that waits for its first pod is well. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `NoStorageClass`: The PVC has no StorageClass, or one that does not exist.
+//! - `NoVolume`: The PVC's PersistentVolume does not exist.
+//! - `NotProvisioned`, `ProvisioningFailed`, `FailedBinding`: No provisioner has acted on the PVC, it has failed, or
+//!   the PVC cannot be bound.
 
 pub(crate) mod volumes;
 

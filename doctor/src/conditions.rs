@@ -1,5 +1,13 @@
 //! The failed conditions of objects that no other check knows. Their controllers' words are quoted, and no fix is
 //! made up. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `ConditionFailed`: A condition without a reason of its own keeps failing.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `KindsNotChecked`: Some kinds of resources could not be listed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,9 @@
 //! Objects that stay although they were deleted, and what holds them. Pods that have not finished have their
 //! own check. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `StuckTerminating`: The object was deleted, but still exists.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! The cluster's DNS: the nodes' own, or the pods behind `kube-system/kube-dns` where the nodes do not answer. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `NoReadyEndpoint`: The Service `kube-dns` has no ready pod.
 
 use crate::inspect::objects::{key, node_condition};
 

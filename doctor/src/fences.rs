@@ -1,4 +1,8 @@
 //! The pods that ask for a fence and have none, so that they would not fail over. Pure.
+//!
+//! # Reasons: doctor: nodes
+//!
+//! - `NotFenced`: The pod asks for a fence, but would not fail over.
 
 use crate::inspect::objects::{is_pod_ready, title};
 use k8s_openapi::api::core::v1::Pod;

@@ -1,4 +1,16 @@
 //! Ingresses that no controller serves, that lack their certificate, or that lead nowhere. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `NoIngressController`, `ControllerNotReady`: No controller serves the Ingress, or its controller has no ready
+//!   pod.
+//! - `NoBackend`, `NoBackendPort`, `BackendFails`: The Ingress's Service is missing, lacks the port, or is failing.
+//! - `NoTLSSecret`: The Ingress's TLS Secret does not exist.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `SecretNotChecked`, `ControllerNotChecked`: The Ingress's Secret cannot be read, or its controller cannot be
+//!   identified.
 
 mod controllers;
 

@@ -1,4 +1,12 @@
 //! What the agent on this machine knows. It needs neither a server nor a kubeconfig.
+//!
+//! # Reasons: doctor: nodes
+//!
+//! - `NoAgent`: No agent is running on the node.
+//! - `AgentUnreachable`: The agent does not answer, or `--local` was run without root.
+//! - `NoServer`, `PeerUnreachable`: The local agent reaches no server, or not all other nodes.
+//! - `CheckpointDamaged`: A file with the local agent's saved state is damaged.
+//! - `ComponentFailed`: A part of the local agent has failed.
 
 use std::time::Duration;
 

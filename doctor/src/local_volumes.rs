@@ -1,4 +1,12 @@
 //! Where the nodes' disks and the PersistentVolumes of `local-path` disagree: newer copies, renamed nodes, orphans. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `NewerCopy`: A node has a newer copy of the volume than the one in use.
+//! - `OlderCopy`, `UnfinishedRestore`: A restore has left the earlier data, or an unpacked backup.
+//! - `OrphanedVolume`: A node has a directory that no PersistentVolume uses.
+//! - `VolumeOnOtherNode`, `VolumeWithoutNode`: The volume's directory is on another node, or its node is not in the
+//!   cluster.
 
 use std::collections::BTreeMap;
 

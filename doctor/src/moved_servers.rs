@@ -1,4 +1,8 @@
 //! Nodes that fell silent when the servers' addresses changed. The fault is then not theirs. Pure.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `ServerAddressChanged`: A server has another address than before.
 
 use crate::inspect::NodeState;
 use jiff::{SignedDuration, Timestamp};

@@ -1,4 +1,11 @@
 //! The nodes: their states, pressure and clocks. Pure.
+//!
+//! # Reasons: doctor: nodes
+//!
+//! - `NoNodes`: The cluster has no nodes.
+//! - `MemoryPressure`, `DiskPressure`: The node is evicting pods for lack of memory or disk space.
+//! - `OutOfService`: The node is ready again, but its out-of-service taint keeps pods off it.
+//! - `ClockSkew`: The node's clock is ahead of yours.
 
 use std::collections::BTreeMap;
 

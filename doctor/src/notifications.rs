@@ -1,4 +1,8 @@
 //! Notifications that do not reach their receivers. Their owner would otherwise take the silence for good news. Pure.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `NotificationsFailing`: Notifications cannot be sent.
 
 use crate::inspect::objects::title;
 use litek8s_crds::notification::{DELIVERED, NAME};

@@ -1,4 +1,8 @@
 //! Pods that still have the earlier values of a ConfigMap or a Secret, according to their nodes. Pure.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `PodNotInspected`: The pod's node could not be asked about it.
 
 use std::collections::BTreeSet;
 

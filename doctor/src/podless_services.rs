@@ -1,4 +1,9 @@
 //! Why a Service has neither a pod nor a ready endpoint, and whether that is meant. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `NoPodSelected`: No pod has the labels of the Service's selector.
+//! - `NoEndpoints`: The Service has no ready endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,9 @@
 //! Network policies that are valid and hardly meant so. The verdicts are those of `litek8s policy explain`. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `PortNotAdmitted`: A network policy blocks the Service's port.
+//! - `ControllerNotAdmitted`: A network policy blocks the ingress controller.
 
 pub(crate) mod dns;
 

@@ -1,4 +1,19 @@
 //! Has each node probe the API's Service, its DNS and its VIPs, and turns the results into findings.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `ClusterIPFails`: A node cannot connect to the API's cluster IP.
+//! - `HostNetworkUnreachable`: A node cannot connect to a Service whose pods use `hostNetwork`.
+//! - `ClusterDNSFails`, `ForwardedDNSFails`: A node cannot resolve a Service's name, or names outside the cluster.
+//!
+//! # Reasons: doctor: mesh and VIPs
+//!
+//! - `VipRefuses`, `VipSilent`: A VIP refuses a node's connection, or does not answer it.
+//! - `GatewayDoesNotReply`: The router does not answer a ping from a VIP.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `NoProbes`: An agent does not support probes.
 
 mod ask;
 mod connect;

@@ -1,4 +1,9 @@
 //! A restore that was never confirmed, and a recovery file that is out of date. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `RestoreUnconfirmed`: The restored cluster takes no backups until you confirm that it is the live one.
+//! - `RecoveryFileOutdated`: The Secret or the repository has changed since the recovery file was written.
 
 use crate::inspect::objects::title;
 

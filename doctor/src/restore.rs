@@ -1,4 +1,9 @@
 //! The advice that leads to `litek8s restore`, and the claims whose data is on a lost node or on none. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `VolumeOnLostNode`: The PVC's data is on a failed node.
+//! - `DataMissing`: The node does not have the volume's directory.
 
 use std::path::Path;
 

@@ -1,4 +1,8 @@
 //! CronJobs whose schedule has come due without a run, or whose runs cannot finish. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `ScheduleMissed`: A CronJob's run did not start when it was due.
 
 use crate::inspect::objects::title;
 use jiff::{SignedDuration, Timestamp};

@@ -1,4 +1,13 @@
 //! The API servers: the health of the one that answers and, on a litek8s cluster, all members and the certificates.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `ApiUnreachable`: The kubeconfig's server does not answer.
+//! - `Unauthorized`: The server rejects the kubeconfig's credentials.
+//! - `ServerNotReady`: The server fails its readiness checks.
+//! - `CertificateExpires`: A certificate expires within 30 days, or has expired.
+//! - `RotationUnfinished`, `RevocationUnfinished`: A rotation of credentials, or the revocation of a machine, has not
+//!   finished.
 
 use crate::inspect::request::{self, Failure};
 use kube::Client;

@@ -1,4 +1,11 @@
 //! Services: ports that nodes cannot give them, and why one has no endpoint. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `NoReadyPod`: None of the Service's or gateway's pods is ready.
+//! - `UnknownTargetPort`: The pods do not declare the Service's `targetPort`.
+//! - `PortConflict`: Another Service or program has the port on some node.
+//! - `ExternalNameIsAddress`: The Service's `externalName` is an IP address.
 
 mod addresses;
 mod endpoint_nodes;

@@ -1,4 +1,8 @@
 //! Namespaces in which other people may run pods, and through which they can therefore become root on the nodes. Pure.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `SharedNamespaceUnconfined`: Somebody can become root on the nodes through a lent namespace.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,10 @@
 //! CSI volumes that pods wait for, and drivers that lack a setting. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `DriverNotRegistered`: The CSI driver is not registered on the pod's node.
+//! - `AttachFailed`, `DetachFailed`: The CSI driver cannot attach or detach the volume.
+//! - `KubeletRootDirUnset`: The CSI driver needs the setting that names the kubelet's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,9 @@
 //! The pods that a failed node keeps from running, and which of them wait for a person. Pure.
+//!
+//! # Reasons: doctor: nodes
+//!
+//! - `NodeFailed`: The pod is on a failed node.
+//! - `NotReplaced`: The pod is not replaced until its node returns, or you release it.
 
 use crate::inspect::objects::{controller, key};
 use crate::inspect::{NodeHealth, NodeState, out_of_service_fix, stand_in_for};

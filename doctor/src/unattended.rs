@@ -1,4 +1,16 @@
 //! Objects on which no controller has acted. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `NotObserved`: No controller has acted on the object's current spec.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `NoLoadBalancer`: No controller of its class has given the LoadBalancer an address.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `NoStatus`: No controller has written a status for the object.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;

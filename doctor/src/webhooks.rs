@@ -1,4 +1,8 @@
 //! Admission webhooks whose Service cannot answer. They are never called from here. Pure.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `WebhookUnavailable`: An admission webhook's Service is missing, lacks the port, or has no ready endpoint.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,10 @@
 //! Workloads that cannot create their pods, lack ready ones, or have given up. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `FailedCreate`: The workload's controller cannot create a pod.
+//! - `PodsFail`: Not all of the workload's pods are ready.
+//! - `NoPodWanted`: The workload is scaled to zero, is suspended, or has a schedule that matches no date.
 
 mod failed;
 mod rollouts;

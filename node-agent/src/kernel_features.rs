@@ -1,5 +1,11 @@
 //! Reports in a condition of the Node which features its kernel lacks. If pods would fail without one of them, the server
 //! taints the Node. Nothing is stopped or evicted, and a probe that fails or hangs never counts as a missing feature.
+//!
+//! # Reasons: Nodes
+//!
+//! - `NoFeatureMissing`, `OptionalFeatureMissing`, `KernelFeatureMissing`: The kernel lacks nothing, only optional
+//!   features, or a required one.
+//! - `ProbeFailed`: The kernel's features could not be probed, and the node gets pods anyway.
 
 use std::time::Duration;
 

@@ -8,6 +8,11 @@
 //! the mesh's probes ──────────────────► tracker ─┬─► heartbeat ─► the agent's Lease
 //!                                                └─► the view: proxy, DNS, gateways, VIPs; checkpoint, metric
 //! ```
+//!
+//! # Metrics: Agents
+//!
+//! - `litek8s_peer_reachability` (gauge, by `peer`, `state`): 1 for the state of each other node: `unknown`,
+//!   `reachable`, `unreachable` or `absent`.
 
 mod heartbeat;
 mod lan;

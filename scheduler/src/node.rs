@@ -15,7 +15,9 @@ use crate::{Key, Kind, Reference};
 const RUNTIME_READY: &str = "ContainerRuntimeReady";
 /// The condition that is `True` on a node whose kernel cannot serve pods.
 const KERNEL_FEATURE_MISSING: &str = "litek8s.dev/KernelFeatureMissing";
-/// The taint that follows from that condition a moment later.
+/// Taint of a Node: it keeps new pods off a node whose kernel lacks a required feature.
+///
+/// It follows from the condition a moment later.
 pub(crate) const KERNEL_FEATURE_MISSING_TAINT: &str = "litek8s.dev/kernel-feature-missing";
 
 /// A Node.

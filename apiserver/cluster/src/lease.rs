@@ -21,17 +21,21 @@ pub const RENEWAL: Duration = Duration::from_secs(5);
 
 const NAMESPACE: &str = "kube-system";
 const PREFIX: &str = "litek8s-apiserver-";
-/// The annotation with the address and port that the API is served at.
+/// Annotation of a server's Lease: the address and port at which it serves the API.
 const ADDRESS: &str = "litek8s.dev/api-address";
-/// The annotations with the server's previous address, and the time of its last renewal there.
+/// Annotation of a server's Lease: its address before the last change.
 const PREVIOUS_ADDRESS: &str = "litek8s.dev/previous-api-address";
+/// Annotation of a server's Lease: the time of its last renewal at the previous address.
 const PREVIOUS_UNTIL: &str = "litek8s.dev/previous-api-address-until";
-/// The annotation that repeats the time of the renewal. Versions without [`crate::features`] leave it as it is.
+/// Annotation of a server's Lease: it repeats the time of the renewal.
+///
+/// Versions without [`crate::features`] leave it as it is.
 const FEATURES_CURRENT: &str = "litek8s.dev/features-current-at";
-/// The annotation with the server's [`Report`]s, as JSON.
+/// Annotation of a server's Lease: its reports on the API's VIPs ([`Report`]), as JSON.
 const API_VIPS: &str = "litek8s.dev/api-vips";
-/// The annotation with the server's [`Health`] as JSON, unless it is well. It has the time of the renewal in `at`,
-/// because an earlier version leaves the annotation as it is.
+/// Annotation of a server's Lease: problems with its disk or its snapshots ([`Health`]), as JSON.
+///
+/// It has the time of the renewal in `at`, because an earlier version leaves the annotation as it is.
 const HEALTH: &str = "litek8s.dev/health";
 
 /// A server as its Lease describes it.

@@ -1,4 +1,23 @@
 //! Metrics of the replica and the store, read at each scrape.
+//!
+//! # Metrics: API server
+//!
+//! - `litek8s_raft_term`, `litek8s_raft_leader` (gauge): The current Raft term, and whether this server is the leader
+//!   (1 or 0).
+//! - `litek8s_raft_peer_path` (gauge): 1 for each other server or witness (`peer`), with the `path` to it: `direct`,
+//!   `mesh`, `relayed` or `none`.
+//! - `litek8s_raft_voters` (gauge): The number of voting members.
+//! - `litek8s_raft_applied_index` (gauge): The index of the last applied log entry.
+//! - `litek8s_raft_syncs_total` (counter): Syncs of the Raft log to disk.
+//! - `litek8s_raft_sync_p50_seconds`, `litek8s_raft_sync_p99_seconds` (gauge): The median and the 99th percentile of
+//!   the time that a sync takes.
+//! - `litek8s_store_headroom_bytes` (gauge): How much the stored objects can grow before this server's disk counts as
+//!   nearly full.
+//! - `litek8s_store_revision` (gauge): The newest resourceVersion that the server has applied.
+//!
+//! # Metrics: API server, as in Kubernetes
+//!
+//! - `apiserver_storage_objects`, `apiserver_resource_objects`: Stored objects of each resource.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,17 @@
 //! The metrics of a load balancer.
+//!
+//! # Metrics: Load balancer
+//!
+//! - `litek8s_lb_servers`, `litek8s_lb_ready_servers` (gauge): The number of API servers, and how many of them are
+//!   ready. If none is ready, `/readyz` fails.
+//! - `litek8s_lb_open_connections` (gauge): Open connections to a server.
+//! - `litek8s_lb_connections_total` (counter): Connections that were passed to a server.
+//! - `litek8s_lb_connections_refused_total` (counter): Connections that no server accepted.
+//! - `litek8s_lb_connections_dropped_total` (counter): Connections whose server was lost.
+//! - `litek8s_lb_moves_total` (counter): How often the load balancer changed the server to which it sends new
+//!   connections.
+//! - `litek8s_lb_received_bytes_total`, `litek8s_lb_sent_bytes_total` (counter): Bytes received from and sent to
+//!   clients, counting only connections that ended normally.
 
 use std::sync::atomic::AtomicU64;
 

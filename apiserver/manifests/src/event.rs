@@ -1,4 +1,8 @@
 //! The Event that says why a file is not applied. It exists only as long as that is so.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `ApplyManifestFailed`: A file in the manifests directory cannot be applied.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;

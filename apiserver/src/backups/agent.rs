@@ -1,4 +1,8 @@
 //! The requests to agents that start, poll and cancel one job.
+//!
+//! # Reasons: Why a backup failed
+//!
+//! - `AgentTooOld`: The node's agent must be upgraded.
 
 use std::sync::Arc;
 use std::time::Duration;

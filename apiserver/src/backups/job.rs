@@ -1,4 +1,8 @@
 //! Follows one job from its start to its end, across lost connections.
+//!
+//! # Reasons: Why a backup failed
+//!
+//! - `Stalled`: The job made no progress for hours, and was cancelled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,18 @@
 //! The metrics of backups. The leader reads them from the store at each scrape; other servers have none.
+//!
+//! # Metrics: API server
+//!
+//! - `litek8s_backup_claim_last_success_timestamp_seconds` (gauge, by `namespace`, `persistentvolumeclaim`): The Unix
+//!   time of each local PVC's last good backup, or 0 if it has none or only one on its own disk.
+//! - `litek8s_backup_claim_last_verified_timestamp_seconds` (gauge, by `namespace`, `persistentvolumeclaim`): The
+//!   Unix time at which a backup of each local PVC was last verified, or 0.
+//! - `litek8s_backup_claim_state` (gauge, by `namespace`, `persistentvolumeclaim`, `state`): 1 for the state of each
+//!   PVC's backup, or for the reason why it is not backed up.
+//! - `litek8s_backup_server_last_success_timestamp_seconds` (gauge): The Unix time of the last good backup of the
+//!   cluster snapshot, or 0.
+//! - `litek8s_backup_overdue_before_timestamp_seconds` (gauge): A backup from before this Unix time has missed a
+//!   whole period of the schedule.
+//! - `litek8s_backup_condition` (gauge): 1 for each `condition` of the BackupConfig, with its `status` and `reason`.
 
 use jiff::Timestamp;
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};

@@ -22,7 +22,9 @@ use crate::decoding;
 use crate::endpoints::internal::Internal;
 use crate::request::{AUTHENTICATED, UserInfo};
 
+/// Annotation of the Service `kube-dns`: present while the ConfigMap `coredns-custom` exists.
 const HAS_CUSTOM: &str = "litek8s.dev/coredns-custom";
+/// Annotation of the Service `kubernetes`: the DNS servers of pods while there is no Service `kube-dns`.
 const CLUSTER_DNS: &str = "litek8s.dev/cluster-dns";
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 

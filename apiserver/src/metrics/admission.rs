@@ -1,4 +1,14 @@
 //! Metrics of admission and its webhooks, under upstream's names.
+//!
+//! # Metrics: API server, as in Kubernetes
+//!
+//! - `apiserver_admission_step_admission_duration_seconds`,
+//!   `apiserver_admission_controller_admission_duration_seconds`,
+//!   `apiserver_admission_webhook_admission_duration_seconds`: The duration of all admission, of one plugin, and of
+//!   one webhook.
+//! - `apiserver_admission_webhook_request_total`, `apiserver_admission_webhook_rejection_count_total`,
+//!   `apiserver_admission_webhook_fail_open_count_total`: Calls of webhooks, their refusals, and their ignored
+//!   failures.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

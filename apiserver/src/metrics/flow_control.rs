@@ -1,5 +1,12 @@
 //! Metrics of requests by FlowSchema and priority level, under upstream's names. Watches and streams are not limited,
 //! so they are not counted.
+//!
+//! # Metrics: API server, as in Kubernetes
+//!
+//! - `apiserver_flowcontrol_nominal_limit_seats`, `apiserver_flowcontrol_dispatched_requests_total`,
+//!   `apiserver_flowcontrol_rejected_requests_total`, `apiserver_flowcontrol_current_inqueue_requests`,
+//!   `apiserver_flowcontrol_current_executing_requests`, `apiserver_flowcontrol_request_execution_seconds`: The seats
+//!   and requests of API Priority and Fairness.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -1,5 +1,9 @@
 //! Metrics of the events sent to watchers. They are counted without a lock, because a thousand watchers of one resource
 //! count at the same moment.
+//!
+//! # Metrics: API server, as in Kubernetes
+//!
+//! - `apiserver_watch_events_total`, `apiserver_watch_events_sizes`: Events sent to watchers, and their size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,9 @@
 //! Metrics of the built-in controllers' queues, under the names of client-go's workqueue.
+//!
+//! # Metrics: API server, as in Kubernetes
+//!
+//! - `workqueue_adds_total`, `workqueue_depth`, `workqueue_queue_duration_seconds`: The controllers' queues, which
+//!   change only on the leader.
 
 use std::collections::VecDeque;
 use std::time::Instant;

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 
 use crate::object_meta;
 
+/// Label of the ConfigMap that binds a node's name: the hash of the key that owns the name.
 const KEY: &str = "litek8s.dev/node-key";
+/// Label of the ConfigMap that binds a node's name: the hash of the node's previous key.
 const PREVIOUS_KEY: &str = "litek8s.dev/previous-node-key";
 /// The hexadecimal digits of a key's SHA-256 that are kept; a label's value has 63 at most.
 const KEY_DIGITS: usize = 60;

@@ -4,6 +4,11 @@
 //! A client is a user; the pods of a ServiceAccount count one by one. Small requests pass while large ones are refused,
 //! so that a controller with long lists still renews its Lease. Administrators have no budget, as they have no priority
 //! level.
+//!
+//! # Metrics: API server
+//!
+//! - `litek8s_apiserver_client_limit_rejections_total` (counter): Requests that were refused and watches that were
+//!   ended because a client reached a `limit`: `connections`, `requests` or `memory`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,10 @@
 //! Passes each change of this server's state on to the log, the metrics and the server's Lease.
+//!
+//! # Metrics: API server
+//!
+//! - `litek8s_api_vip_held` (gauge, by `address`): 1 on the server that holds the API's virtual IP (VIP).
+//! - `litek8s_api_vip_takeovers_total`, `litek8s_api_vip_conflicts_total` (counter, by `address`): How often this
+//!   server took over the API's VIP, and how often it gave the VIP up because another host answered for it.
 
 use std::net::IpAddr;
 

@@ -18,7 +18,7 @@ use crate::relay::RELAY_PORT;
 pub const ENGINE_HOST: &str = "host.containers.internal";
 /// The API's port inside the container.
 pub(crate) const API_PORT: u16 = 26443;
-/// The label whose value is the container's [`Spec`] as JSON.
+/// Label of a dev cluster's container: its settings ([`Spec`]), as JSON.
 const LABEL: &str = "litek8s.dev/dev-cluster";
 const PREFIX: &str = "litek8s-dev-";
 /// Where the lab keeps the state of its clusters, and the disks of their nodes.

@@ -10,7 +10,7 @@ use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, Preconditions}
 use kube::{Api, Client, ResourceExt};
 use serde::{Deserialize, Serialize};
 
-/// The label of a user's record and bindings. Its value is the user's name.
+/// Label of a user's record and bindings: the person for whom `litek8s kubeconfig create` made them.
 pub(crate) const LABEL: &str = "litek8s.dev/kubeconfig-user";
 const NAMESPACE: &str = "kube-system";
 const KEY: &str = "user.json";

@@ -254,9 +254,10 @@ async fn the_second_of_two_controllers_takes_over() -> Result<()> {
     cluster.passed()
 }
 
-/// Metrics of API servers, of the load balancer, the mesh and policy: the chart's default installation exposes none of them.
-const ELSEWHERE: [&str; 16] = [
+/// Metrics of API servers, of the load balancer, DNS, the mesh and policy: the chart's default installation exposes none of them.
+const ELSEWHERE: [&str; 17] = [
     "backup_",
+    "dns_",
     "api_vip_",
     "agent_bgp_",
     "gateway_clients",

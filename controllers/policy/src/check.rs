@@ -1,5 +1,9 @@
 //! Whether a policy can be understood. An API server refuses most of these mistakes, but a store may hold them from
 //! before it did.
+//!
+//! # Reasons: Network policies
+//!
+//! - `Invalid`, `TooLarge`: The policy cannot be used, and blocks traffic instead of being ignored.
 
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};

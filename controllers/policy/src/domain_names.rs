@@ -1,4 +1,8 @@
 //! Which nodes can enforce `domainNames`. A node has to see the answers to its pods' DNS queries for that.
+//!
+//! # Reasons: Network policies
+//!
+//! - `DomainNamesUnsupported`: A node does not answer its pods' DNS queries, so domain names match nothing there.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::withdraw::{find, items};
 use crate::runtime::few;
 
-/// Annotation of the agents' DaemonSet: `true` overrules a refusal.
+/// Annotation of the chart's DaemonSet, by the user: with `true`, `helm uninstall` proceeds where it would refuse.
 const FORCE: &str = "netwrangler.dev/force-uninstall";
 const CLEANUP: &str = "--cleanup";
 /// Helm waits for five minutes.

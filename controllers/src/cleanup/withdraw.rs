@@ -2,6 +2,10 @@
 //!
 //! Objects are read as JSON, so that one which the controllers could not decode is cleaned up too. VipAddresses stay:
 //! from them a new installation gives every Service its addresses again.
+//!
+//! # Reasons: VipAddress
+//!
+//! - `Uninstalled`: The Helm chart was uninstalled, which the remaining objects of every kind report.
 
 use jiff::Timestamp;
 use litek8s_crds::names;

@@ -1,4 +1,14 @@
 //! What holds for the clients of a gateway, from the agents' reports. Pure.
+//!
+//! # Reasons: VipGateway
+//!
+//! - `FromFirstPacket`: No client starts before its rules are in place, even after a boot without a server.
+//! - `AfterAgentStart`: The chart's agents enforce the gateway from the moment they start.
+//! - `Bypassed`: Some traffic can avoid the gateway, such as that of a client with `hostNetwork`.
+//! - `AgentOutdated`: A node's agent is too old, and ignores `clients`.
+//! - `NamespaceMissing`: A namespace in `clients` does not exist.
+//! - `SelectsItself`: `clients` matches a gateway pod, which is not treated as a client.
+//! - `ClientsImpaired`: Something has failed for the clients, but no traffic leaks.
 
 use litek8s_crds::{ClientsOnNode, GatewayOnNode};
 

@@ -1,5 +1,17 @@
 //! The gateway controller's decision: one VipRoute for every pod that a gateway routes its destination through, and the
 //! status of each gateway.
+//!
+//! # Reasons: VipGateway
+//!
+//! - `InvalidDestination`, `ReservedTable`, `PriorityOutOfRange`: The destination, route table or priority cannot be
+//!   used.
+//! - `Duplicate`: An earlier gateway has the same destination and route table.
+//! - `RefusedEverywhere`, `RefusedOnNodes`: All nodes, or some, refuse the gateway.
+//! - `Pending`: Not every node has reported yet whether it applies the gateway.
+//! - `PodsReady`, `NoReadyPod`, `NoPod`: The gateway has a ready pod, only unready ones, or none.
+//! - `PodsUnusable`: Some gateway pods cannot be used.
+//! - `Shadowed`: Another gateway takes all of this gateway's packets.
+//! - `AsExpected`: The gateway has no problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

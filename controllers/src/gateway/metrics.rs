@@ -1,4 +1,14 @@
 //! Prometheus metrics of the gateway controller.
+//!
+//! # Metrics: Controllers
+//!
+//! - `litek8s_gateway_ready` (gauge, by `gateway`): 1 when the VipGateway has a usable gateway pod.
+//! - `litek8s_gateway_pods` (gauge, by `gateway`): The VipGateway's usable gateway pods.
+//! - `litek8s_gateway_nodes` (gauge, by `gateway`): The total number of agents.
+//! - `litek8s_gateway_applied_nodes` (gauge, by `gateway`): Agents that have applied the VipGateway.
+//! - `litek8s_gateway_clients` (gauge, by `gateway`): Pods that the VipGateway's `clients` field selects.
+//! - `litek8s_gateway_enforced` (gauge, by `gateway`): 1 when all nodes restrict the client pods to the gateway.
+//! - `litek8s_gateway_write_failures_total` (counter): Failed writes by the gateway controller.
 
 use litek8s_daemon::metrics::{GaugeFamily, Gauges, Metrics};
 use prometheus_client::metrics::counter::Counter;

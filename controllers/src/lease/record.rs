@@ -13,7 +13,9 @@ use crate::kind::{Kind, Kinds};
 /// The identity of the controllers inside the API servers. All servers share it, and do not renew the Lease: Raft
 /// decides which of them works. Any other candidate may take the Lease from them.
 pub(super) const BUILT_IN: &str = "litek8s-apiserver";
-/// The label of a Lease that [`BUILT_IN`] watches. It stays under other holders, and the Helm chart looks for it.
+/// Label of the controllers' Lease: the cluster has built-in controllers, which watch this Lease.
+///
+/// [`BUILT_IN`] sets it. It stays under other holders, and the Helm chart looks for it.
 const BUILT_IN_LABEL: &str = "litek8s.dev/built-in-controllers";
 /// In an identity, this precedes the names of the controllers. An annotation would outlive its writer when a process of
 /// an earlier release takes the Lease.

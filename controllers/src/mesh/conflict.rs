@@ -1,5 +1,9 @@
 //! Finds nodes that claim what an older node has: the same WireGuard key, as on a cloned machine, or an overlapping pod
 //! network.
+//!
+//! # Reasons: Nodes
+//!
+//! - `SameWireGuardKey`, `SamePodNetwork`: An older Node has the same key or pod network, and keeps it.
 
 use std::collections::BTreeMap;
 use std::fmt;

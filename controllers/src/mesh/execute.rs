@@ -1,5 +1,9 @@
 //! Writes a mesh decision into the Nodes: pod networks, routes and conditions. It also writes the MeshPeers' statuses.
 //! It patches only what differs.
+//!
+//! # Reasons: Nodes
+//!
+//! - `NoConflict`: The node's key and pod network are unique.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,14 @@
 //! Prometheus metrics of the mesh controller.
+//!
+//! # Metrics: Controllers
+//!
+//! - `litek8s_mesh_pairs` (gauge, by `way`): Pairs of nodes, by route: `direct`, `relayed`, `two-hops` or
+//!   `unreachable`.
+//! - `litek8s_mesh_peers` (gauge, by `reason`): MeshPeers, by the reason of their `Ready` condition.
+//! - `litek8s_mesh_conflicts` (gauge): Nodes that have the same WireGuard key or pod network as an older Node.
+//! - `litek8s_mesh_nodes_without_pod_network` (gauge): Nodes for which no pod network was left.
+//! - `litek8s_mesh_write_failures_total` (counter): Failed writes by the mesh controller.
+//! - `litek8s_mesh_decision_seconds` (histogram): The time to compute the routes of all pairs of nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

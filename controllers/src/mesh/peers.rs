@@ -2,6 +2,13 @@
 //!
 //! A device's configuration cannot be changed from here. So what it contains is chosen once, and kept in the status
 //! whatever happens to the relay.
+//!
+//! # Reasons: MeshPeer
+//!
+//! - `Configured`: The relay accepts the device.
+//! - `Handshake`, `NoHandshake`: Whether the device completed a handshake in the last three minutes.
+//! - `DuplicateKey`: A Node or another MeshPeer already has this key.
+//! - `AddressUnavailable`: The address is taken or outside the pod network, or that network is unknown.
 
 mod addresses;
 mod relays;

@@ -1,4 +1,13 @@
 //! Prometheus metrics of the policy controller.
+//!
+//! # Metrics: Controllers
+//!
+//! - `litek8s_policy_policies` (gauge, by `kind`, `reason`): Network policies, by the reason of their `Enforced`
+//!   condition.
+//! - `litek8s_policy_pending_nodes` (gauge): Nodes whose NodePolicies are being written, or are waiting for a retry.
+//! - `litek8s_policy_writes_total` (counter): NodePolicies that were written or deleted.
+//! - `litek8s_policy_write_failures_total` (counter): Failed writes by the policy controller.
+//! - `litek8s_policy_compile_seconds` (histogram): The time to compile one batch of changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

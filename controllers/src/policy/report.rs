@@ -1,4 +1,13 @@
 //! What a policy's status says. It claims only what nodes have acknowledged. Pure.
+//!
+//! # Reasons: Network policies
+//!
+//! - `InForce`: Every node with a selected pod has loaded the policy.
+//! - `NoPods`: The policy selects no pods.
+//! - `Pending`: Some nodes have not loaded the policy yet.
+//! - `Audit`: The policy is in audit mode, and drops nothing.
+//! - `FailedOnNodes`: A node could not load its rules, and keeps the previous ones.
+//! - `Disabled`: The servers run with `--disable-network-policy`.
 
 use litek8s_policy_compiler::PolicyStatus;
 

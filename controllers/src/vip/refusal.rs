@@ -1,5 +1,24 @@
 //! Why an address that a Service requests has no place. A refused address does not affect the Service's other
 //! addresses.
+//!
+//! # Reasons: VIPs without a node
+//!
+//! - `TooManyAddresses`: The Service lists more than 1,024 addresses.
+//! - `InvalidAddress`: The text is not a single IP address.
+//! - `NoConfig`: No VipConfig has been accepted.
+//! - `NoNetwork`: No VipNetwork contains the address.
+//! - `NetworkDisabled`: The address's VipNetwork is not in effect.
+//! - `NamespaceNotAllowed`: The VipNetwork's `namespaceSelector` excludes the Service.
+//! - `NetworkAddress`, `BroadcastAddress`, `GatewayAddress`, `NodeAddress`: The address belongs to the network
+//!   itself, its router or a node.
+//! - `AddressInUse`: Another Service has the address, without the same sharing key.
+//! - `FamilyNotServed`: The address's IP family is not among the Service's `ipFamilies`.
+//! - `NoPool`: No VipNetwork has a pool for the Service.
+//! - `PoolExhausted`: The pool has no free address.
+//! - `NoReadyEndpoint`: The Service has no ready endpoint on a ready node that is not drained.
+//! - `NoNodeForNetwork`: No suitable node can serve the VipNetwork.
+//! - `NodeLimit`: The nodes hold `maxAddressCount` VIPs of this Service.
+//! - `NodeFull`: The nodes have no firewall mark left for another VIP.
 
 use litek8s_crds::VipService;
 

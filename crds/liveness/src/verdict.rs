@@ -1,5 +1,10 @@
 //! The server's verdict on a node, as its condition `litek8s.dev/Reachable` stores it. All controllers act on the stored
 //! verdict, so a new leader continues where the last one stopped.
+//!
+//! # Reasons: Nodes
+//!
+//! - `LeaseRenewed`: The node is back.
+//! - `NoEvidence`: Other nodes reach the node again, but it does not renew its Lease.
 
 use litek8s_protocol::failover::{REASON_CUT_OFF, REASON_DEAD};
 

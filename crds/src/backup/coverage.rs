@@ -5,7 +5,7 @@ use std::fmt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 
-/// Whether a claim, or the server, has a backup to restore from.
+/// Whether a claim, or the server, has a backup to restore from. Reference: The state of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     /// Its last backup is intact, as far as is known.
@@ -23,10 +23,10 @@ pub enum State {
     Unknown,
 }
 
-/// Why a claim is not backed up. `Display` gives the explanation.
+/// Why a claim is not backed up. `Display` gives the explanation. Reference: Why a PVC is not backed up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotCovered {
-    /// It has opted out with [`ANNOTATION_BACKUP`](super::ANNOTATION_BACKUP).
+    /// It has opted out with the annotation `litek8s.dev/backup`.
     Excluded,
     /// It belongs to a pod's generic ephemeral volume.
     Ephemeral,
@@ -42,7 +42,7 @@ pub enum NotCovered {
     NfsVolume,
     /// Its volume is that of a CSI driver.
     CsiVolume,
-    /// The status has no room for it.
+    /// It is beyond the number of claims that the status has room for.
     TooManyClaims,
     /// Its volume is of any other type.
     #[serde(other)]

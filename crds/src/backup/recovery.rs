@@ -4,8 +4,9 @@ use kube::ResourceExt;
 
 use super::{BackupConfig, READY};
 
-/// On the BackupConfig, by `litek8s backup init`: the settings that the recovery file has, as [`recovery_file_stamp`] gives
-/// them.
+/// On the BackupConfig, by `litek8s backup init`: the settings that the recovery file was written for.
+///
+/// [`recovery_file_stamp`] gives the value.
 pub const ANNOTATION_RECOVERY_FILE: &str = "litek8s.dev/recovery-file";
 /// The reason of [`READY`] while a restored cluster waits for `litek8s restore confirm`.
 pub const UNCONFIRMED: &str = "RestoreUnconfirmed";

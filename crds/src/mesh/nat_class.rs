@@ -1,5 +1,12 @@
 //! The kind of NAT or firewall in front of a node, which is the reason of its condition
 //! [`CONDITION_BEHIND_NAT`](crate::names::CONDITION_BEHIND_NAT).
+//!
+//! # Reasons: Nodes
+//!
+//! - `Open`, `Firewalled`: Any host reaches the node, or a firewall without NAT admits only replies.
+//! - `EndpointIndependent`, `EndpointDependent`: The node's NAT uses one external port, or another for each
+//!   destination (a symmetric NAT).
+//! - `UDPBlocked`: Outgoing UDP is blocked.
 
 /// Classifies a NAT by its mapping behaviour (RFC 4787 §4.1) and by which packets it lets in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

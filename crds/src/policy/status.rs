@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::CustomResource;
 use serde::{Deserialize, Serialize};
 
-/// The type of the condition that says whether a policy is in force.
+/// Condition of a network policy: it is in force on all nodes with a selected pod.
 pub const CONDITION_ENFORCED: &str = "Enforced";
 
 /// Where the NetworkPolicy of the same name, which owns this object, is in force.

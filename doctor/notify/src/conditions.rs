@@ -1,4 +1,14 @@
 //! The conditions of the Notification. Pure.
+//!
+//! # Reasons: Notifications
+//!
+//! - `Watching`: The leader is running the checks.
+//! - `NoReceivers`: There is neither a receiver nor a heartbeat.
+//! - `InvalidSecret`: The Secret or a key is missing or invalid, and the other receivers keep working.
+//! - `ChecksFailed`: The leader cannot read the cluster's objects.
+//! - `Accepted`: Every receiver accepted its last request.
+//! - `NotTested`: Some receiver has not been sent anything yet.
+//! - `DeliveryFailed`: The last request to some receiver failed.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};

@@ -1,4 +1,11 @@
 //! Backups that succeed, and still protect less than their owner may think. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `NotBackedUp`: The backups do not include some PVCs.
+//! - `RepositoryOnSameDisk`: The repository is on the same disk as a volume.
+//! - `RepositoryAppendOnly`: The storage refuses to delete files, so no backup expires.
+//! - `VerificationSlow`: At the default `verifyBytesPerDay`, reading all backups back takes too long.
 
 use crate::inspect::objects::title;
 use litek8s_crds::backup::{ANNOTATION_BACKUP, BackupConfig, BackupConfigStatus, Keep};

@@ -1,4 +1,8 @@
 //! The calls that a policy denies, and the drops that no call explains. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `PacketsDropped`: A network policy has just dropped packets.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! The addresses and DNS names of single pods that lead to none. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `UnknownPodAddress`, `UnknownPodName`: A pod calls an address or a DNS name that no ready pod has.
 
 use std::net::{IpAddr, Ipv4Addr};
 

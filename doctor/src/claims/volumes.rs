@@ -1,5 +1,10 @@
 //! Why the PersistentVolumes that exist do not fit a claim for which none is provisioned, and which one has the data of a
 //! deleted claim. Pure.
+//!
+//! # Reasons: doctor: volumes and backups
+//!
+//! - `VolumeMismatch`: No PersistentVolume matches the PVC.
+//! - `VolumeReleased`: The PersistentVolume still refers to an earlier PVC.
 
 use crate::inspect::objects::title;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod};

@@ -1,5 +1,15 @@
 //! `litek8s vip doctor`: finds problems in the objects, the controller's decision on them and the agents' reports.
 //! Pure.
+//!
+//! # Reasons: doctor: mesh and VIPs
+//!
+//! - `DefinitionMissing`, `DefinitionOutdated`: A CustomResourceDefinition is missing, or is from another release.
+//! - `NoController`: No controller is working.
+//! - `VipOnFailedNode`: The VIP's node has failed.
+//! - `StartupTaint`: The node still has the taint `netwrangler.dev/agent-not-ready`.
+//! - `VipTakenForNode`: The kubelet reports a VIP as the node's own address.
+//! - `NotAsked`: No controller serves the LoadBalancer, because it does not ask for a VIP.
+//! - `UnknownLabelValue`: One of our labels has a value without a meaning.
 
 mod cures;
 mod mesh;

@@ -1,4 +1,14 @@
 //! What a litek8s server says of all servers: their roles, whose loss ends the quorum, and the API's VIPs. Pure.
+//!
+//! # Reasons: doctor: servers
+//!
+//! - `ServerDown`: A server does not answer.
+//! - `NotVoting`: The cluster cannot count on a server's vote.
+//! - `TwoVoters`: The cluster loses its quorum when either of its two voters stops.
+//! - `SinglePointOfFailure`: The cluster loses its quorum with one machine.
+//! - `NoSpareVote`: The cluster loses its quorum if another voter stops.
+//! - `DiskNearlyFull`: The disk of a server's data directory is nearly full.
+//! - `SnapshotFailed`: A server cannot take its snapshot of the cluster.
 
 use std::collections::BTreeMap;
 

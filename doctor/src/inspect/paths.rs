@@ -1,4 +1,8 @@
 //! Why two nodes are not connected directly, from what their agents probed and wrote into their Nodes. Pure.
+//!
+//! # Reasons: doctor: mesh and VIPs
+//!
+//! - `MeshConflict`: An older Node has the same WireGuard key or pod network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

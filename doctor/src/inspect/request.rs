@@ -1,4 +1,8 @@
 //! Requests to the API, limited in time and size. All of them are `GET`s.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `Forbidden`, `RequestFailed`: A permission is missing, or a request failed.
 
 use std::time::Duration;
 

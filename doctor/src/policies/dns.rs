@@ -1,4 +1,8 @@
 //! Policies that drop the DNS queries of pods, and the failures that this may explain. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `DNSDropped`: A network policy drops a pod's DNS queries.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

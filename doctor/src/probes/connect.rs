@@ -1,5 +1,13 @@
 //! Connects from this machine to the TCP ports of the VIPs, and sends no data. Only this takes a client's whole way:
 //! routers, switches, the node's firewall, and back.
+//!
+//! # Reasons: doctor: mesh and VIPs
+//!
+//! - `VipUnreachable`: Your machine cannot connect to a VIP.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `TooManyPorts`: Only some of the VIPs' ports were tried.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,12 @@
 //! Services whose ready pods refuse the target port, by the probes of those pods' own nodes. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `TargetPortClosed`: A ready pod refuses connections to the Service's `targetPort`.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `PortNotChecked`: The Service was not probed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,18 @@
 //! The reasons that are less certain than a fault, and their order in a chain.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `ErrorsLogged`: A ready container keeps logging a network, DNS, file or permission error.
+//! - `ContainerStillRuns`: One container of a Job's pod has succeeded, and another still runs.
+//! - `UnknownServiceName`: A StatefulSet's `serviceName` names no Service.
+//! - `PolicySelectsNoPod`: A NetworkPolicy or PodDisruptionBudget selects no pod.
+//! - `ConfigurationOutdated`: A pod still has the earlier values of a ConfigMap or Secret.
+//! - `ScheduleBlocked`: A CronJob with `concurrencyPolicy: Forbid` waits for an earlier Job.
+//! - `RunsReplaced`: With `concurrencyPolicy: Replace`, two runs in a row have not succeeded.
+//! - `UpdateHeld`: `OnDelete` or a `partition` keeps pods at an earlier template.
+//! - `NoEvictionAllowed`: A PodDisruptionBudget needs all of its pods.
+//! - `AtMaxReplicas`: An autoscaler wants more replicas than `maxReplicas`.
+//! - `Restarted`: A container recently ran out of memory, or exited again.
 
 use crate::inspect::Finding;
 

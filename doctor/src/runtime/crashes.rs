@@ -1,4 +1,9 @@
 //! Why a container does not start, or keeps ending. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `CrashLoopBackOff`: A container keeps exiting.
+//! - `StartError`, `FailedPostStartHook`: A container's program cannot start, or its `postStart` hook fails.
 
 use crate::inspect::Quotation;
 use crate::inspect::objects::{container_problem, containers};

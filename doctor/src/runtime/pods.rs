@@ -1,4 +1,12 @@
 //! Why one pod does not run or is not ready, in the order of its life: node, volumes, image, process, probes. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `Unschedulable`: No node fits the pod.
+//! - `ErrImagePull`, `ImagePullBackOff`, `ErrImageNeverPull`: The image cannot be pulled, or is missing and must not
+//!   be pulled.
+//! - `CreateContainerConfigError`: A container's configuration cannot be completed.
+//! - `PodFailed`: The pod has failed.
 
 use crate::inspect::objects::{
     container_problem, container_statuses, controller, pod_condition, pod_state, title,

@@ -1,4 +1,11 @@
 //! What a pod waits for that is not ready although none of its containers has failed. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `NotScheduled`: The pod waits for a scheduler, a scheduling gate or its node.
+//! - `FailedMount`, `FailedAttachVolume`: A volume of the pod cannot be mounted or attached.
+//! - `FailedCreatePodSandBox`: The pod's sandbox or network cannot be set up.
+//! - `PodNotReady`: The pod runs, but does not become ready.
 
 use crate::inspect::Quotation;
 use crate::inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition};

@@ -1,4 +1,8 @@
 //! External IPs that are another's. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `AddressTaken`: An address of the Service has another owner.
 
 use std::collections::BTreeMap;
 

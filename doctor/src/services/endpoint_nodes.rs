@@ -1,4 +1,8 @@
 //! Hand-written endpoints that name a Node which does not exist. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `UnknownNode`: An EndpointSlice or a VipNetwork names a node that does not exist.
 
 use crate::inspect::objects::{is_endpoint_ready, service_of};
 use kube::ResourceExt;

@@ -1,4 +1,8 @@
 //! Services without a selector whose endpoints lack one of their ports. Ports are matched by name. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `EndpointPortMissing`: The Service's endpoints lack one of its ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 

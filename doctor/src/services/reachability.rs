@@ -1,4 +1,8 @@
 //! Services whose endpoints are on failed nodes, or behind a broken path of the mesh. Pure.
+//!
+//! # Reasons: doctor: Services and DNS
+//!
+//! - `EndpointsUnreachable`: The Service's pods cannot be reached from other nodes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! What the failed pods of a workload say: why a Job gave up, or why replicas are replaced again and again. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `JobFailed`: A Job has failed, and no later run has succeeded.
+//! - `Evicted`: The node evicted the pod for lack of a resource.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,8 @@
 //! Rollouts that do not go on by themselves. Pure.
+//!
+//! # Reasons: doctor: workloads
+//!
+//! - `RolloutPaused`, `RolloutStuck`: A rollout is paused, or makes no progress.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,10 @@
 //! What server, agent and commands must read alike when a node fails: the agents' reports, the server's verdict, and
 //! which pods may be started a second time on a guess.
+//!
+//! # Reasons: Nodes
+//!
+//! - `Dead`: The node's Lease is overdue, no node reaches it, and a neighbour finds it absent from their LAN.
+//! - `CutOff`: The node's whole site is silent, and its pods may still be running.
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 
@@ -20,8 +25,9 @@ pub const REASON_CUT_OFF: &str = "CutOff";
 /// Annotation of an EndpointSlice: the addresses, separated by commas, that are not ready only because their node is
 /// cut off from the servers. Whoever reaches that node may use them.
 pub const ANNOTATION_CUT_OFF_ENDPOINTS: &str = "litek8s.dev/cut-off-endpoints";
-/// Annotation of a Pod: with `true` it never runs twice. The server sets it on the pods of a `Recreate` Deployment,
-/// because a node cannot read Deployments.
+/// Annotation of a Pod, by the user: with `true` it never runs twice, so it gets no stand-in.
+///
+/// The server sets it on the pods of a `Recreate` Deployment, because a node cannot read Deployments.
 pub const ANNOTATION_SINGLE_INSTANCE: &str = "litek8s.dev/single-instance";
 /// Annotation of a stand-in: the name of the pod on a cut-off node for which it was created.
 pub const ANNOTATION_STAND_IN_FOR: &str = "litek8s.dev/stand-in-for";

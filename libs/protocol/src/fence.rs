@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
-/// Annotation of a Pod: `true` asks for the fence.
+/// Annotation of a Pod, by the user: with `true` it is fenced, so that it can fail over with its volume.
 pub const ANNOTATION_FENCE: &str = "litek8s.dev/fence";
 /// Condition of a Pod, by its node: `True` is the promise that it runs only with a lease. `False` says why not.
 pub const CONDITION_FENCED: &str = "litek8s.dev/Fenced";

@@ -20,7 +20,8 @@ const RESTORED: &str = "restored-";
 /// The name of the class that every cluster with nodes gets.
 pub const CLASS: &str = "local-path";
 
-/// Keeps a volume until its directory is deleted, even if the volume was deleted before its claim.
+/// Finalizer of a PersistentVolume: it keeps the volume until its directory is deleted, even if the volume was
+/// deleted before its claim.
 pub const FINALIZER: &str = "litek8s.dev/local-path";
 
 /// The provisioner of the class; k3s has the same.
@@ -36,7 +37,7 @@ pub const NODE: &str = "litek8s.dev/local-path-node";
 /// creates its directory.
 pub const CREATED: &str = "litek8s.dev/local-path-created";
 
-/// On a PersistentVolume whose path comes from a `pathPattern`, by the server: its [`entry`], a link to that path.
+/// On a PersistentVolume whose path comes from a `pathPattern`, by the server: a link to that path ([`entry`]).
 pub const LINK: &str = "litek8s.dev/local-path-link";
 
 /// How the names of the volumes of `litek8s volume import` begin.

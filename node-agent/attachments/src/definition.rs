@@ -11,7 +11,8 @@ use tokio::time::timeout;
 use crate::error::{Error, Result};
 use crate::selection::{Selection, check_name};
 
-/// The namespaces besides its own whose pods may use a definition, separated by commas, or `*`.
+/// Annotation of a NetworkAttachmentDefinition, by the user: the other namespaces whose pods may use it, separated by
+/// commas, or `*`.
 const GRANT: &str = "litek8s.dev/namespaces";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_CONFIG_BYTES: usize = 64 * 1024;

@@ -1,4 +1,9 @@
 //! Follows a pod that has its interfaces, until it must lose them or has lost one.
+//!
+//! # Reasons: Pods
+//!
+//! - `LostInterface`: The pod lost a second interface, and restarts when it can have it again.
+//! - `FailedRenewLease`: The DHCP client of a second interface has had no answer.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::error::{Error, Result};
 
+/// Annotation of a Pod, by the user: the networks in which it gets further interfaces, as with Multus.
 pub(crate) const ANNOTATION: &str = "k8s.v1.cni.cncf.io/networks";
 pub(crate) const DEFAULT_NETWORK: &str = "v1.multus-cni.io/default-network";
 const MAX_NETWORKS: usize = 8;

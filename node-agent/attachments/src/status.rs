@@ -13,6 +13,7 @@ use crate::attachment::Attachment;
 use crate::error::{Error, Result};
 use crate::selection::{MAX_ADDRESSES, mac_text};
 
+/// Annotation of a Pod, by its node: the interfaces and addresses that it got, as with Multus.
 const ANNOTATION: &str = "k8s.v1.cni.cncf.io/network-status";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -1,4 +1,14 @@
 //! Why a session ends or never begins, worded for whoever configures the router. Nothing that the router sent is quoted.
+//!
+//! # Reasons: BgpPeer
+//!
+//! - `WrongPeerAS`, `WrongLocalAS`: That AS number differs from the router's configuration.
+//! - `NoAnswer`: The router is silent, as it is with a wrong password or a closed firewall.
+//! - `Refused`, `Closed`, `Unreachable`: The router refuses the connection, ends it, or cannot be reached.
+//! - `PasswordUnsupported`: The node's kernel lacks `CONFIG_TCP_MD5SIG`.
+//! - `FamilyNotEnabled`: The router has not enabled the address family.
+//! - `MalformedMessage`, `Notification`, `HoldTimerExpired`: The router sent an invalid message, sent an error, or
+//!   fell silent.
 
 use std::io;
 

@@ -1,4 +1,8 @@
 //! Feeds the view from the agent's shared watches.
+//!
+//! # Reasons: Nodes
+//!
+//! - `InvalidConfiguration`: The DNS ConfigMap has a mistake, and the node still answers queries.
 
 use std::sync::Arc;
 

@@ -1,5 +1,13 @@
 //! Keeps the address of `kube-dns` routed to the sockets. Then it tells the kubelet which name servers pods get, and
 //! says in the Node's status how things stand.
+//!
+//! # Reasons: Nodes
+//!
+//! - `Listening`: The node answers its pods' DNS queries.
+//! - `Disabled`: The agent runs with `--dns false`.
+//! - `NoService`: The Service `kube-dns` is missing, so pods get the host's resolvers.
+//! - `Replaced`: The Service `kube-dns` leads to another DNS server.
+//! - `SetupFailed`: The node's DNS server could not be set up.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,6 +23,7 @@ use crate::view::View;
 
 /// The name of this part of the Node's status.
 const COMPONENT: &str = "dns";
+/// Condition of a Node: whether it answers its pods' DNS queries.
 const CONDITION: &str = "DNSReady";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// The kernel's notices come in bursts, and one repair serves them all.

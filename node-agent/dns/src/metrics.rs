@@ -1,4 +1,16 @@
 //! The metrics of DNS. No label has a value that a client chooses.
+//!
+//! # Metrics: DNS
+//!
+//! - `litek8s_dns_responses_total` (counter, by `source`, `rcode`): Responses from the source `cluster`, `cache`,
+//!   `forward`, `invalid` or `overload`.
+//! - `litek8s_dns_forward_failures_total` (counter, by `reason`): Failed queries to forwarders.
+//! - `litek8s_dns_forward_duration_seconds` (histogram): The duration of queries to forwarders.
+//! - `litek8s_dns_cache_bytes` (gauge): The size of the cache.
+//! - `litek8s_dns_services` (gauge): The number of Services that the DNS server knows.
+//! - `litek8s_dns_rejected_connections_total` (counter): TCP connections that were rejected because their client had
+//!   reached its limit.
+//! - `litek8s_dns_configuration_invalid` (gauge): 1 while the DNS ConfigMap contains a mistake.
 
 use hickory_proto::op::ResponseCode;
 use prometheus_client::metrics::counter::Counter;

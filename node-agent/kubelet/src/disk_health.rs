@@ -1,5 +1,10 @@
 //! Reports in a condition of the Node that its disk is read-only, returns errors or hangs, so that the scheduler places
 //! new pods elsewhere. It stops and evicts nothing.
+//!
+//! # Reasons: Nodes
+//!
+//! - `NoDiskFailure`: The disk works.
+//! - `DiskReadOnly`, `DiskIOError`, `DiskHung`: The disk is read-only, fails with I/O errors, or completes no write.
 
 mod detector;
 mod probe;
@@ -15,6 +20,7 @@ use probe::WriteCounter;
 pub(crate) use probe::remove_file;
 
 const COMPONENT: &str = "disk";
+/// Condition of a Node: a disk that the node needs has failed.
 const CONDITION: &str = "litek8s.dev/DiskFailure";
 
 /// Runs until it is dropped. It needs a task of its own, because the kubelet's may be waiting for the disk.

@@ -2,6 +2,10 @@
 //!
 //! Unused images and deleted volumes go before any pod does. One pod is evicted at a time, and the next only after a new measurement.
 //! A disk can fill up between two of those, so [`guard`] stops the pods that are filling it, and has the first say.
+//!
+//! # Reasons: Nodes
+//!
+//! - `EvictionThresholdMet`: Event for a node that is short of a resource, and reclaims it.
 
 mod claims;
 mod disk;

@@ -1,4 +1,9 @@
 //! Starts the kubelet's parts once the node has a container runtime, and says in the Node what it can run.
+//!
+//! # Reasons: Nodes
+//!
+//! - `RuntimeReady`: A test container ran successfully.
+//! - `RuntimeUnavailable`, `RuntimeDisabled`: The node has no working runtime, or is configured to run no pods.
 
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
@@ -43,7 +48,7 @@ use crate::{
 
 /// The name of the kubelet's part of the Node's status.
 const COMPONENT: &str = "kubelet";
-/// The Node's condition that says whether it runs pods.
+/// Condition of a Node: whether it runs pods.
 const RUNTIME_READY: &str = "ContainerRuntimeReady";
 /// How often a node without a runtime looks whether one has been installed.
 const RUNTIME_RETRY: Duration = Duration::from_secs(30);

@@ -1,4 +1,15 @@
 //! Counts what the kubelet does, under upstream's names. A series appears with its first event.
+//!
+//! # Metrics: The kubelet port
+//!
+//! - `kubelet_pod_start_duration_seconds`, `kubelet_pod_worker_duration_seconds`: The time to start a pod, and to
+//!   synchronise one.
+//! - `kubelet_runtime_operations_total`, `kubelet_runtime_operations_errors_total`,
+//!   `kubelet_runtime_operations_duration_seconds`: Operations of the runtime.
+//! - `kubelet_started_pods_total`, `kubelet_started_pods_errors_total`, `kubelet_started_user_namespaced_pods_total`,
+//!   `kubelet_started_user_namespaced_pods_errors_total`: Starts of pods, and their failures.
+//! - `kubelet_terminated_containers_total`, `kubelet_evictions`: Containers that ended, and evicted pods.
+//! - `prober_probe_total`, `prober_probe_duration_seconds`: Probes of containers, at `/metrics/probes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -2,6 +2,10 @@
 //!
 //! A server's node derives it from the key of the store, and has no file for it. Any other node has its own key, which the
 //! TPM seals if there is one. A new pod never waits for the key.
+//!
+//! # Reasons: Nodes
+//!
+//! - `SecretsKeyReplaced`: Event for a node that made a new key for the Secrets that it saves.
 
 mod cipher;
 mod file;
@@ -22,7 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub use cipher::Key;
 use file::{KeyFile, Place};
 
-/// The Node's condition. `litek8s secrets-encrypt status` reads its reason, and prints its message.
+/// Condition of a Node: how the Secrets that it saves for its pods are protected.
 const SECRETS_ENCRYPTED: &str = "SecretsEncrypted";
 /// The pause before a key that could not be stored is made again.
 const RETRY: Duration = Duration::from_secs(10);

@@ -30,7 +30,7 @@ use crate::pod::{Source, is_ending, name, namespace, uid};
 use crate::worker::{Desired, EarlierPods, Worker};
 use crate::{checkpoint, config};
 
-/// A pod with this annotation set to `true` is run by another program, which also writes its status.
+/// Annotation of a Pod, by the user: with `true`, another program runs it and writes its status.
 const EXTERNAL_RUNTIME: &str = "litek8s.dev/external-runtime";
 /// The time limit for reading the Node again before a pod is rejected.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);

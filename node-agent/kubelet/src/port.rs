@@ -7,6 +7,10 @@
 //! ```
 //!
 //! Until its first client it is one listening socket: it has no certificate, timer or watch.
+//!
+//! # Reasons: Nodes
+//!
+//! - `KubeletPortUnavailable`: Event for a node that cannot listen on the kubelet port.
 
 mod access;
 mod certificate;

@@ -1,4 +1,8 @@
 //! Holds a pod back until its rules are in the kernel, and until the nodes of its peers know its addresses.
+//!
+//! # Reasons: Pods
+//!
+//! - `PolicyPeersTimeout`: The pod starts before all other nodes admit it, so its first connections may be dropped.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,4 +1,20 @@
 //! The metrics of network policy. Those of packets are the kernel's counters, read when they are scraped.
+//!
+//! # Metrics: Network policy
+//!
+//! - `litek8s_policy_dropped_packets_total` (counter, by `namespace`, `pod`, `direction`, `policy`): Packets that a
+//!   policy dropped, in the 1,000 highest series.
+//! - `litek8s_policy_audited_packets_total` (counter, by `namespace`, `pod`, `direction`, `policy`): Packets that a
+//!   policy in audit mode would have dropped, in the 1,000 highest series.
+//! - `litek8s_policy_forged_packets_total` (counter): Packets that pods sent with a forged source address, or in a
+//!   way that bypasses the node.
+//! - `litek8s_policy_revoked_connections_total` (counter): Open connections that were ended by a change to the rules.
+//! - `litek8s_policy_in_sync` (gauge): 1 when the kernel has the node's most recently listed policies, and is
+//!   checking source addresses.
+//! - `litek8s_policy_isolated_pods` (gauge): Pods that at least one policy applies to.
+//! - `litek8s_policy_sync_duration_seconds` (histogram): The time to compute and write one change to the rules.
+//! - `litek8s_policy_sync_failures_total` (counter): nftables transactions that the kernel rejected.
+//! - `litek8s_policy_repairs_total` (counter): Changes by other programs that the agent undid.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,18 @@
 //! The proxy's metrics.
+//!
+//! # Metrics: Service proxy
+//!
+//! - `litek8s_proxy_in_sync` (gauge): 1 when the kernel has the rules for all Services.
+//! - `litek8s_proxy_services`, `litek8s_proxy_frontends` (gauge): The number of Services with a cluster IP, and the
+//!   number of their addresses and ports.
+//! - `litek8s_proxy_sync_duration_seconds` (histogram): The time to compute and write one change to the rules.
+//! - `litek8s_proxy_sync_failures_total` (counter): nftables transactions that the kernel rejected.
+//! - `litek8s_proxy_repairs_total` (counter): Changes by other programs that the agent undid.
+//! - `litek8s_proxy_tunnel_ready` (gauge): 1 while a Service needs the tunnel that preserves source IPs, and the node
+//!   has set it up.
+//! - `litek8s_proxy_tunnel_failures_total` (counter): Failed attempts to create or remove that tunnel.
+//! - `litek8s_proxy_stale_flows_total` (counter): UDP flows and unanswered connections that were deleted from
+//!   conntrack.
 
 use litek8s_daemon::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;

@@ -1,4 +1,9 @@
 //! Notices a firewall that drops the cluster's forwarded packets, by counting them before and after it. Pure.
+//!
+//! # Reasons: Nodes
+//!
+//! - `NoFirewall`, `NoDropsSeen`, `ForwardingDropped`: The host has no firewall for forwarded packets, one that
+//!   passes them, or one that drops them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

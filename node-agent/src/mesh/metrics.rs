@@ -1,4 +1,22 @@
 //! Metrics about the mesh and its peers.
+//!
+//! # Metrics: Agents
+//!
+//! - `litek8s_mesh_peer_receive_bytes_total` (counter, by `peer`): Bytes that this relay received from the MeshPeer.
+//! - `litek8s_mesh_peer_transmit_bytes_total` (counter, by `peer`): Bytes that this relay sent to the MeshPeer.
+//! - `litek8s_mesh_peer_last_handshake_age_seconds` (gauge, by `peer`): The time since the last WireGuard handshake
+//!   with the MeshPeer.
+//! - `litek8s_overlay_peer_direct` (gauge, by `peer`): 1 when probes reach the other node directly.
+//! - `litek8s_overlay_peer_relayed` (gauge, by `peer`, `via`): 1 when the other node's pods are reached through a
+//!   relay.
+//! - `litek8s_overlay_peer_rtt_milliseconds` (gauge, by `peer`): The smoothed round-trip time of the direct path to
+//!   the other node.
+//! - `litek8s_overlay_peer_last_handshake_age_seconds` (gauge, by `peer`): The time since the last WireGuard
+//!   handshake with the other node.
+//! - `litek8s_overlay_peer_receive_bytes_total` (counter, by `peer`): Bytes that WireGuard received from the other
+//!   node.
+//! - `litek8s_overlay_peer_transmit_bytes_total` (counter, by `peer`): Bytes that WireGuard sent to the other node.
+//! - `litek8s_overlay_relayed_bytes_total` (counter): Bytes that this relay forwarded between other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

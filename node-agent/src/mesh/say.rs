@@ -1,4 +1,11 @@
 //! The mesh's annotations and conditions on the Node object, and the task that writes them.
+//!
+//! # Reasons: Nodes
+//!
+//! - `InMesh`: The node is in the mesh.
+//! - `NoMeshPath`: The node has no path to the other nodes.
+//! - `NoWireGuard`: The WireGuard device cannot be created, or its port, key or pod network is in use.
+//! - `NoLowPathMTU`, `BelowIPv6Minimum`: Whether some path is too small for IPv6.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -20,7 +27,7 @@ const RETRY: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long the watch has to show a write, before other annotations in the Node count as wrong.
 const RESYNC_DELAY: Duration = Duration::from_secs(2);
-/// The standard Node condition that says whether the pod network works.
+/// Condition of a Node, as in Kubernetes: its pod network does not work.
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 /// How many peers a condition names.
 const MOST_NAMED: usize = 5;

@@ -9,6 +9,12 @@
 //!
 //! Every answer counts for all four, whichever of them sent the probe. Only the detection of address conflicts
 //! (RFC 5227) has probes of its own.
+//!
+//! # Metrics: Agents
+//!
+//! - `litek8s_agent_unreachable_neighbours` (gauge): Other nodes that this node reports as unreachable in its Lease.
+//! - `litek8s_agent_probes_missed_total` (counter): Unanswered probes for VIPs on other nodes that had answered
+//!   before.
 
 mod election;
 mod monitor;

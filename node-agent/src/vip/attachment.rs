@@ -1,5 +1,14 @@
 //! Compares a VipNetwork with what this node observes on the network's interface: the router's answers, the node's own
 //! addresses, and whether it forwards. Whether the node gets VIPs is left to the controller. Pure.
+//!
+//! # Reasons: A node's problems with VIPs
+//!
+//! - `ForwardingOff`: IP forwarding is off on the interface, so VIPs do not reach pods.
+//! - `NetworkTooWide`: `networkCIDR` is wider than the network on the interface.
+//! - `GatewayUnreachable`: The router does not answer, so clients behind it get no replies.
+//! - `GatewaySilent`: The router does not answer, which is harmless on a network without one.
+//! - `WrongInterface`: The router does not answer, and the node has the network on another interface.
+//! - `WrongNetwork`: The router does not answer, and the interface is on another network.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

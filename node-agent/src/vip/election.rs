@@ -14,6 +14,11 @@
 //! the same wait. Once they share a link and both agents run, one of them gives it up within 8 s. After a boot, two
 //! nodes may each have saved the other as the holder. So a node that has just started may take a silent VIP although
 //! its holder answers, which can bring a deleted VIP back until a server answers.
+//!
+//! # Reasons: VipAddress
+//!
+//! - `Yielded`: The node gave the VIP up, because another host answered for it while the API was unreachable.
+//! - `CutOff`: The node gave the VIP up, because it reaches neither the API nor its LAN.
 
 mod role;
 

@@ -1,5 +1,17 @@
 //! Determines which VipNetworks this node cannot serve, and which settings of the node an administrator should look at.
 //! Pure.
+//!
+//! # Reasons: A node's problems with VIPs
+//!
+//! - `InterfaceMissing`, `InterfaceDown`, `NoCarrier`: The VipNetwork's interface does not exist, is down, or has no
+//!   link.
+//! - `InterfaceIsPort`: The interface is a port of a bridge or bond, which takes all its packets.
+//! - `InterfaceInVrf`: The interface is in a VRF, so its VIPs reach only what is routed there.
+//! - `ArpIgnored`: The sysctl `arp_ignore` keeps the node from answering ARP.
+//! - `IpvsAnswersArp`: kube-proxy in IPVS mode may answer ARP for the VIPs of other nodes.
+//! - `CoexistenceFailed`: The agent could not adapt to `rp_filter`, Tailscale or IPVS.
+//! - `MarkConflict`: Another program's routing rule matches the VIPs' mark bits.
+//! - `Undone`: Another program keeps removing the agent's rules, routes or nftables objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

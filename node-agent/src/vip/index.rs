@@ -1,4 +1,8 @@
 //! A local copy of the API objects that concern this node, and their conversion into the facts of a plan. Pure.
+//!
+//! # Reasons: VipAddress
+//!
+//! - `NetworkMissing`: The VIP's VipNetwork does not exist.
 
 mod client_gateways;
 

@@ -1,5 +1,11 @@
 //! Finds the interface, network and router of a VipNetwork that leaves them out, in this node's own addresses and routes.
 //! It never guesses: where two answers are possible, it keeps the one that is in use or reports both. Pure.
+//!
+//! # Reasons: VipNetwork
+//!
+//! - `SeveralInterfaces`: A node has the network on several interfaces, so `nodeInterfaces` must choose.
+//! - `SeveralRouters`, `NoRouter`: A node has several routers on the network, or none, so `gatewayIP` is needed.
+//! - `SeveralPrefixes`: The router advertises several prefixes, so `networkCIDR` must choose.
 
 #[cfg(test)]
 mod tests;

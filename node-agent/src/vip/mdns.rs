@@ -3,6 +3,11 @@
 //! Each name has a responder of its own, which runs only while the node holds one of the name's addresses. A responder
 //! probes for its name only when it starts, so it is restarted whenever the RFC wants new probes: after a change of the
 //! link (section 8), and when another host answers for the name (section 9).
+//!
+//! # Reasons: Events of Services
+//!
+//! - `MdnsNameConflict`: Another host uses the Service's `.local` name.
+//! - `MdnsFailed`: The node cannot publish the Service's `.local` name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,26 @@
 //! The agent's metrics.
+//!
+//! # Metrics: Agents
+//!
+//! - `litek8s_agent_vips` (gauge): VIPs that are configured on the node.
+//! - `litek8s_agent_vip_problems` (gauge, by `reason`): VIPs on the node that have a problem, by the reason in their
+//!   conditions.
+//! - `litek8s_agent_gateways` (gauge): VipGateways applied on the node.
+//! - `litek8s_agent_mark_conflicts` (gauge): Rules of other programs that match the firewall mark bits that litek8s
+//!   uses.
+//! - `litek8s_agent_api_connected` (gauge): 1 while the API is reachable.
+//! - `litek8s_agent_last_success_timestamp_seconds` (gauge): The Unix time at which a reconciliation pass last
+//!   succeeded.
+//! - `litek8s_agent_pass_seconds` (histogram): The duration of a reconciliation pass, including repairs.
+//! - `litek8s_agent_passes_total` (counter): Reconciliation passes.
+//! - `litek8s_agent_pass_failures_total` (counter): Reconciliation passes that failed with a kernel or API error.
+//! - `litek8s_agent_drift_repairs_total` (counter): Changes by other programs that the agent undid.
+//! - `litek8s_agent_announcements_total` (counter): Addresses announced by gratuitous ARP or BGP. Repeated
+//!   announcements are not counted.
+//! - `litek8s_agent_status_patches_dropped_total` (counter): Status updates that were dropped because the queue was
+//!   full. The next pass sends them again.
+//! - `litek8s_agent_self_withdrawals_total` (counter): VIPs that the node gave up while the API was unreachable,
+//!   because the node was cut off or another node answered for them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,10 @@
 //! The state of a VIP on this node, as reported by the conditions of its VipAddress. Pure.
+//!
+//! # Reasons: VipAddress
+//!
+//! - `Announcing`: The address is configured, and is being announced to the network.
+//! - `NoConflict`: No other host has the address.
+//! - `SourceIgnored`: The VIP works, but an entry of `sourceCIDRs` is ignored or adjusted.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::names;

@@ -1,4 +1,8 @@
 //! Converts a VipAddress into an input of the plan, or reports why it cannot be used. Pure.
+//!
+//! # Reasons: VipAddress
+//!
+//! - `InvalidAddress`: A field of the VipAddress is not an address or a network.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -2,6 +2,10 @@
 //!
 //! The node makes the directory when it first mounts the volume, and deletes it on request. See
 //! [`litek8s_protocol::local_path`] for the annotations by which it is asked.
+//!
+//! # Reasons: Volumes
+//!
+//! - `ConfigurationIgnored`: A part of the configuration of `local-path` has no effect.
 
 mod holds;
 mod orphans;

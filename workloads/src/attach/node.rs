@@ -1,4 +1,8 @@
 //! The sync of a node: which volumes it may mount, and which are detached from it.
+//!
+//! # Reasons: Volumes
+//!
+//! - `ForcedDetach`: The volume is detached although its node may still have it mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! The sync of a volume: the nodes that get a VolumeAttachment, and why pods wait for one.
+//!
+//! # Reasons: Volumes
+//!
+//! - `FailedDetachVolume`: The volume could not be detached from a node.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,9 @@
 //! Why a task has failed or cannot start, from the node or from the leader.
+//!
+//! # Reasons: Why a backup failed
+//!
+//! - `NodeUnreachable`: The server cannot reach the node.
+//! - `Interrupted`: The job was interrupted, and is retried.
 
 use std::fmt::Display;
 

@@ -1,4 +1,11 @@
 //! The conditions of a BackupConfig, from the tasks in its status.
+//!
+//! # Reasons: Backups
+//!
+//! - `Opened`: The repository was opened at the last attempt.
+//! - `Pending`, `Running`: The first opening, backup or check is still to come, or the first backup is running.
+//! - `PartlyCovered`: The backups succeeded, but leave out PVCs that may have lasting data.
+//! - `Checked`, `AppendOnly`: The repository passed its last check, and with `AppendOnly` no backup is removed.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};

@@ -1,4 +1,8 @@
 //! The spec and its Secret, checked beyond what the schema can.
+//!
+//! # Reasons: Why a backup failed
+//!
+//! - `SecretMissing`: The Secret, or a key of it, is missing.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! Keeps a Node's condition `litek8s.dev/Reachable` equal to the verdict, with an Event for each change.
+//!
+//! # Reasons: Nodes
+//!
+//! - `NodeDead`, `NodeCutOff`, `NodeReachable`, `NodeReachabilityUnknown`: Events for each change of
+//!   `litek8s.dev/Reachable`.
 
 use litek8s_liveness::Verdict;
 use litek8s_machinery::object::{condition, metadata};

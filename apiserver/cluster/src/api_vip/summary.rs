@@ -1,4 +1,11 @@
 //! Combines the servers' reports: who holds a VIP of the API, and what keeps it from working or moving. Pure.
+//!
+//! # Reasons: The API's VIP
+//!
+//! - `AddressConflict`: Another host has the address.
+//! - `NoHolder`, `NoStandby`: No ready server, or only one, is in the address's subnet.
+//! - `ServerFailed`: A server's kernel rejected the address.
+//! - `RestartNeeded`: A server still runs without this setting.
 
 use std::fmt;
 use std::net::IpAddr;

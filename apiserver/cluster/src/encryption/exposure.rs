@@ -1,5 +1,11 @@
 //! Where each machine's key is, and so what its disk reveals if it is stolen. Members report on their stores, and agents in
 //! their Nodes' condition `SecretsEncrypted`. Nothing is said to be safe that its machine has not reported.
+//!
+//! # Reasons: Nodes
+//!
+//! - `ServerKey`, `Tpm`, `KeyOnDisk`: The key of the node's saved Secrets is its server's, is sealed by a TPM, or is
+//!   on its disk.
+//! - `NotSaved`, `KeyUnavailable`: The node saves no Secrets, or cannot get their key.
 
 use litek8s_command::output::columns;
 use litek8s_store::{GroupResource, View};

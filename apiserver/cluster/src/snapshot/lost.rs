@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 /// What precedes a node's name in that of its binding, in `kube-system`.
 pub const BINDING_PREFIX: &str = "litek8s-node.";
-/// The binding's label with the uid of the Node.
+/// Label of the ConfigMap that binds a node's name: the UID of the Node that owns the name.
 pub const NODE_UID: &str = "litek8s.dev/node-uid";
 
 /// The flags of a restore that name the nodes which are installed anew.

@@ -1,4 +1,8 @@
 //! The writes of a release. Each has the resourceVersion or the UID that the sync saw as its precondition.
+//!
+//! # Reasons: Pods
+//!
+//! - `ReleasedByFence`: The fenced pod of a failed node was deleted, so that it is replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

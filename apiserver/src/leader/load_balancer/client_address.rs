@@ -1,4 +1,11 @@
 //! Whether the pods of a Service see their clients' addresses, from the reports of the nodes. Pure.
+//!
+//! # Reasons: Services
+//!
+//! - `TunnelsReady`: All ready nodes preserve the client's address.
+//! - `TunnelMissing`: Some nodes have no Service proxy, or have not reported their tunnel yet.
+//! - `TunnelFailed`: Some nodes could not set up the tunnel that preserves clients' addresses.
+//! - `InvalidAnnotation`: The value of `litek8s.dev/preserve-client-address` is neither `true` nor `false`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,12 @@
 //! The status of a Service, from the reports of the nodes. Pure.
+//!
+//! # Reasons: Services
+//!
+//! - `PortsOpen`: The nodes serve the LoadBalancer's ports.
+//! - `NoNodes`: No node can serve the LoadBalancer's ports.
+//! - `NoEndpoints`: No node has an endpoint, which `externalTrafficPolicy: Local` requires.
+//! - `PortConflict`: Another Service or program has the port on some node.
+//! - `litek8s.dev/PortUnavailable`: The `error` of a port in the Service's status that a node does not serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

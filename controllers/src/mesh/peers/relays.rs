@@ -1,4 +1,11 @@
 //! The relays that MeshPeers can connect to, and what each reports of them. Pure.
+//!
+//! # Reasons: MeshPeer
+//!
+//! - `NoRelay`: No Node is a relay.
+//! - `RelayUnavailable`: The chosen node is not a relay, or has no room for another device.
+//! - `RelayNotReady`: The relay is unreachable, or its WireGuard interface is failing.
+//! - `RelayKeyChanged`: The relay has a new key, so the device must be added again.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,14 @@
 //!
 //! Many homes use the same addresses, so the MAC address of the router identifies a link. The first choice is made only
 //! if there is one candidate. It is then kept in the status, and `identity` decides when it changes.
+//!
+//! # Reasons: VipNetwork
+//!
+//! - `Detecting`: The nodes have not reported their networks yet.
+//! - `NoLink`: No node has found the network.
+//! - `SeveralLinks`: Nodes behind different routers have the network.
+//! - `RouterSilent`: Several nodes have the network, and no router has answered any of them.
+//! - `NodesDisagree`: Nodes behind one router have different prefix lengths or router addresses.
 
 mod identity;
 #[cfg(test)]

@@ -1,5 +1,12 @@
 //! Turns the VipConfig into the rules in force. An invalid one is refused with a reason, and the last accepted one
 //! stays in force.
+//!
+//! # Reasons: VipConfig
+//!
+//! - `InvalidClusterCIDR`, `InvalidFirewallMark`, `InvalidMaxAddressCount`, `InvalidRouteTable`,
+//!   `InvalidRoutingPriority`: That setting is invalid, so the last accepted spec stays in effect.
+//! - `PriorityRange`, `TableRange`: The routing priorities or route tables run out before the firewall marks do.
+//! - `ReservedMarkBits`: `firewallMarkMask` includes bits that the agent uses for another feature.
 
 use std::collections::BTreeSet;
 

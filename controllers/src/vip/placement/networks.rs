@@ -1,4 +1,9 @@
 //! Validates the VipNetworks, decides which of two overlapping ones is in force, and normalises their `sourceCIDRs`.
+//!
+//! # Reasons: VipNetwork
+//!
+//! - `InvalidNetworkCIDR`, `InvalidGatewayIP`, `InvalidSourceCIDR`, `InvalidPool`: That field is invalid, so the
+//!   network has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

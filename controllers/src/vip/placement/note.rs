@@ -1,4 +1,24 @@
 //! The Events that a decision wants recorded.
+//!
+//! # Reasons: Events of Services
+//!
+//! - `VipAssigned`, `VipMoved`: A VIP got its first node, or another one.
+//! - `VipUnplaced`: A VIP has no node.
+//! - `VipReleaseUnanswered`: A VIP moved although its previous node did not confirm the release.
+//! - `VipConflict`: A VIP's address is in use elsewhere, for example by another Service or a node.
+//!
+//! # Reasons: VipConfig
+//!
+//! - `ConfigRefused`, `ConfigDegraded`: Events for a VipConfig that is refused, or has a problem.
+//!
+//! # Reasons: VipNetwork
+//!
+//! - `NetworkDisabled`, `NetworkDegraded`: Events for a VipNetwork that has no effect, or has a problem.
+//!
+//! # Reasons: VipGateway
+//!
+//! - `GatewayReady`, `GatewayClosed`: Events for a gateway that got a usable pod, or lost the last one.
+//! - `GatewayRefused`, `GatewayDegraded`: Events for a gateway that is refused, or has a problem.
 
 use litek8s_crds::VipService;
 

@@ -1,5 +1,9 @@
 //! Finds pods that lie outside every known cluster network. A packet from a VIP to such a pod keeps the VIP's mark and
 //! leaves by the VIP's interface, so the pod never gets it. Pure.
+//!
+//! # Reasons: Services
+//!
+//! - `EndpointsOutsideCluster`: Some pods have addresses outside `clusterCIDRs` and the Nodes' `podCIDRs`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,29 @@
 //! The status of each object: conditions, and explanations for users.
+//!
+//! # Reasons: Services
+//!
+//! - `Ready`: Every VIP of the Service is configured on its node.
+//! - `Pending`: A new address is being probed, or an agent has not confirmed its VIP yet.
+//! - `AddressConflict`: Another device uses the only free address of the pool.
+//! - `NotPlaced`: At least one VIP has no node, and the message gives a reason for each.
+//! - `NoAddresses`: The Service has the label `netwrangler.dev/ingress`, but no `externalIPs`.
+//! - `NoReadyEndpoint`: The shared VIP is configured for other Services, but this one has no ready endpoint.
+//! - `NoLocalEndpoint`: The VIP is on a node without an endpoint, so no pod uses it as its source IP.
+//! - `AnnotationIgnored`: The Service keeps its VIP, although a MetalLB or kube-vip annotation requests another.
+//!
+//! # Reasons: VipConfig
+//!
+//! - `NotAccepted`: No version of the spec has ever been accepted.
+//! - `AsAsked`: The VipConfig has no problem.
+//!
+//! # Reasons: VipNetwork
+//!
+//! - `InForce`: The network is in effect.
+//! - `Served`: No node reports a problem with the network.
+//! - `NoNodeAttached`: No node is on the detected LAN, and the network waits for one.
+//! - `Overlaps`: Another VipNetwork takes precedence: one with VIPs, else the more specific, else the older.
+//! - `NodesCannotServe`: Some nodes cannot serve the network.
+//! - `VipsImpaired`: A node with a VIP does not forward packets, cannot find the router, or has a smaller subnet.
 
 use litek8s_crds::{VipConfigSpec, VipService, other_load_balancer};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,15 @@
 //! Which Services may use one address together. The rules are MetalLB's: one sharing key, different ports, and the
 //! traffic policy `Cluster` or the same pods. A key is easy to guess, so other namespaces also need the VipNetwork's
 //! consent. Pure.
+//!
+//! # Reasons: VIPs without a node
+//!
+//! - `ApiAddress`: The address is the API's VIP.
+//! - `OutsidePool`: The address is not in the VipNetwork's `pool`.
+//! - `PortInUse`: A Service that shares the address has the same port and protocol.
+//! - `TrafficPolicyConflict`: Services with `externalTrafficPolicy: Local` share an address only if they select the
+//!   same pods.
+//! - `SharingNotAllowed`: The Services are in different namespaces, and the VipNetwork lacks `shareAcrossNamespaces`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

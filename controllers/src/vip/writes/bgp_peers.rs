@@ -1,5 +1,11 @@
 //! Writes the status of each BgpPeer from the reports in the agents' Leases. The kind is not watched before a VipNetwork is
 //! advertised, and no placement waits for it.
+//!
+//! # Reasons: BgpPeer
+//!
+//! - `Established`: At least one node has a session.
+//! - `Connecting`: The router has not answered yet.
+//! - `Unused`: No live node connects to this router.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

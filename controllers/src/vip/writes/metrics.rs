@@ -1,4 +1,37 @@
 //! Prometheus metrics of the VIP controller: where VIPs are, how many have no node and why, and what was done.
+//!
+//! # Metrics: Controllers
+//!
+//! - `litek8s_vip_addresses` (gauge, by `state`): VIPs that Services request, by state: `ready` (configured on a
+//!   node), `pending` (assigned to a node, but not configured yet) or `unplaced`.
+//! - `litek8s_vip_unplaced_addresses` (gauge, by `reason`): VIPs without a node, by the reason in the Service's
+//!   condition.
+//! - `litek8s_vip_services` (gauge, by `state`): Services with VIPs, by the worst state among their VIPs.
+//! - `litek8s_vip_info` (gauge, by `namespace`, `service`, `address`, `node`, `state`): Always 1, for every VIP that
+//!   a Service requests.
+//! - `litek8s_vip_node_addresses` (gauge, by `node`): VIPs that are assigned to the node.
+//! - `litek8s_vip_nodes` (gauge, by `state`): Nodes, by state: `dead`, `ineligible` (not ready, excluded or drained),
+//!   `no_agent` (the agent is missing or unresponsive), `degraded` (cannot serve some VipNetwork) or `eligible`.
+//! - `litek8s_vip_shared_addresses` (gauge): Assigned VIPs that several Services share.
+//! - `litek8s_vip_held_moves` (gauge): Rebalancing moves that are delayed by `stabilizationSeconds` or
+//!   `maxMovesPerMinute`.
+//! - `litek8s_vip_node_capacity` (gauge): The number of VIPs for which one node has firewall marks, route tables and
+//!   priorities.
+//! - `litek8s_vip_config_accepted` (gauge): 1 when the VipConfig is accepted, 0 when it is refused or missing.
+//! - `litek8s_vip_network_addresses` (gauge, by `network`): Addresses in the VipNetwork that can be VIPs.
+//! - `litek8s_vip_network_used_addresses` (gauge, by `network`): Assigned VIPs in the VipNetwork.
+//! - `litek8s_vip_pool_free_addresses` (gauge, by `network`): Free addresses in the VipNetwork's pool. Exported only
+//!   for a VipNetwork that has a pool.
+//! - `litek8s_vip_network_ready` (gauge, by `network`): 1 when the VipNetwork is in effect.
+//! - `litek8s_vip_assignments_total` (counter): VIPs that were assigned to a node.
+//! - `litek8s_vip_moves_total` (counter): VIPs that moved to another node.
+//! - `litek8s_vip_releases_unanswered_total` (counter): Moves in which the previous node did not confirm in time that
+//!   it had released the VIP.
+//! - `litek8s_vip_write_failures_total` (counter): Writes by the VIP controller that the API refused or did not
+//!   answer.
+//! - `litek8s_vip_decision_seconds` (histogram): The time to compute the placement of all VIPs.
+//! - `litek8s_vip_handover_seconds` (histogram): The time from the decision to move a VIP until it is configured on
+//!   the new node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

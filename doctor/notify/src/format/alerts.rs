@@ -1,4 +1,8 @@
 //! Alertmanager is not sent changes but the present alerts, again and again, and sends messages of its own. Pure.
+//!
+//! # Reasons: Notifications
+//!
+//! - `NotificationTest`: The name of the test alert for Alertmanager.
 
 use std::time::Duration;
 

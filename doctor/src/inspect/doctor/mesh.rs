@@ -1,4 +1,16 @@
 //! Findings about the mesh and its relays, from the probes that agents report in their Nodes. Pure.
+//!
+//! # Reasons: doctor: mesh and VIPs
+//!
+//! - `Unreachable`: Some nodes have no path between them.
+//! - `RelayFailed`, `RelayLost`: A relay does not forward traffic, or some nodes have no path without it.
+//! - `PathOverTLS`: Some traffic is relayed over TLS instead of UDP.
+//! - `NotRouted`: Some nodes use WireGuard although they are on a trusted LAN.
+//! - `FirewallDrops`, `LowPathMTU`, `AddressRefused`: The Node has the condition of that name.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `NotProven`: Probes between some nodes have not been answered in both directions yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,12 @@
 //! Finds what is valid in a VipConfig, a VipNetwork or a label, but does not fit this cluster. Pure.
+//!
+//! # Reasons: doctor: mesh and VIPs
+//!
+//! - `UnknownValue`: One of our annotations has a value without a meaning.
+//! - `ClusterCIDRsTooWide`: `clusterCIDRs` covers more than the networks of pods and Services.
+//! - `NoNodeSelected`: The VipNetwork's `nodeSelector` matches no node.
+//! - `OverlapsPodNetwork`: The VipNetwork overlaps the pod network.
+//! - `EgressWithoutSources`: Without `sourceCIDRs`, pods use the VIP as their source only within its network.
 
 use ipnet::IpNet;
 use kube::ResourceExt;

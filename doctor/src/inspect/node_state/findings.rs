@@ -1,4 +1,11 @@
 //! One finding for each node that is not ready, and one for all nodes of a site that is cut off. Pure.
+//!
+//! # Reasons: doctor: nodes
+//!
+//! - `NodeDead`, `SiteCutOff`: The servers found the node dead, or its whole site cut off.
+//! - `NodeUnreachable`: The agent's Lease is overdue, and no other node reaches the node.
+//! - `AgentSilent`: The agent does not report, but the node is reachable or still ready.
+//! - `NotReady`: The node is not ready.
 
 use super::{NodeHealth, NodeState, NodeStates};
 use crate::inspect::finding::{Area, Finding, Severity};

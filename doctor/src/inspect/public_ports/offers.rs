@@ -1,4 +1,12 @@
 //! The ports that Services, pods and the cluster itself have at an address. Pure.
+//!
+//! # Reasons: Kinds of public ports
+//!
+//! - `LoadBalancer`, `NodePort`, `ExternalIP`: A Service asks for the port in that way.
+//! - `AllocatedNodePort`: Kubernetes allocated the node port for a LoadBalancer.
+//! - `HostPort`, `HostNetwork`: A pod has the port as its `hostPort`, or declares it with `hostNetwork`.
+//! - `OtherPorts`: A VIP's Service opens all ports of its node.
+//! - `API`, `Raft`, `Kubelet`, `WireGuard`: The cluster itself uses the port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

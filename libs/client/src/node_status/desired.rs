@@ -1,4 +1,8 @@
 //! Merges the components' parts, compares the result with the Node, and makes the patch. Pure.
+//!
+//! # Reasons: Nodes
+//!
+//! - `AgentReady`, `AgentStopping`: The agent is running, or is shutting down.
 
 use std::collections::BTreeMap;
 

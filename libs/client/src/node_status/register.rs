@@ -19,7 +19,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 const LEASE_SECONDS: i32 = 40;
 /// The annotation of the Lease that repeats its `renewTime`, which tells this agent from one that fences no pod.
 const FEATURES_CURRENT: &str = "litek8s.dev/features-current-at";
-/// The label of a Node that has an agent of its own. The Helm chart's DaemonSet avoids such Nodes.
+/// Label of a Node: it has an agent of its own, so the Helm chart's DaemonSet avoids it.
 pub(super) const AGENT_LABEL: &str = "litek8s.dev/agent";
 const STANDALONE: &str = "standalone";
 

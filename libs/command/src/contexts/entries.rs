@@ -5,7 +5,9 @@ use serde_json::{Map, Value, json};
 
 /// The lists of a kubeconfig, each with the field that holds an entry's content.
 const LISTS: [(&str, &str); 3] = [("clusters", "cluster"), ("users", "user"), ("contexts", "context")];
-/// The extension that marks merged entries. kubectl keeps extensions when it rewrites the file.
+/// Extension of a kubeconfig's entry: it was added by litek8s, which can replace or remove it.
+///
+/// kubectl keeps extensions when it rewrites the file.
 const MARK: &str = "litek8s.dev/merged";
 const CURRENT: &str = "current-context";
 

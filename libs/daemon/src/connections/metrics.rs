@@ -1,4 +1,13 @@
 //! The metrics of all listeners of the process. Every registry has them, like those of the process itself.
+//!
+//! # Metrics: Every process
+//!
+//! - `litek8s_listener_max_connections` (gauge): The maximum number of connections.
+//! - `litek8s_listener_connections` (gauge): Open connections, by `state`: `authenticated` or `unauthenticated`.
+//! - `litek8s_listener_dropped_connections_total` (counter): Connections that were refused or closed, by `reason`:
+//!   `full`, `evicted`, `timeout` or `unread`.
+//! - `litek8s_listener_refused_credentials_total` (counter): Tokens, tickets and client certificates that were
+//!   refused.
 
 use std::sync::LazyLock;
 

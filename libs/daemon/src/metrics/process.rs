@@ -1,4 +1,10 @@
 //! Metrics of the process from `/proc/self`, read at each scrape: memory, CPU time, file descriptors, threads.
+//!
+//! # Metrics: Every process
+//!
+//! - `process_cpu_seconds_total` (counter): User and system processor time.
+//! - `process_resident_memory_bytes`, `process_threads`, `process_open_fds`, `process_max_fds` (gauge): The process's
+//!   memory, threads and open files, and the limit of those.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

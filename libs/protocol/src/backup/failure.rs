@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The class of a failure. Its name, by `Display`, is the reason of a condition.
+/// The class of a failure. Its name, by `Display`, is the reason of a condition. Reference: Why a backup failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// The location or the Secret cannot be used.

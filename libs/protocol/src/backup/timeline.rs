@@ -6,10 +6,10 @@
 
 use k8s_openapi::jiff::Timestamp;
 
-/// The annotation of the namespace `kube-system` that has the cluster's timeline.
+/// Annotation of the Namespace `kube-system`: the timeline to which new backups belong, which a restore sets.
 pub const ANNOTATION: &str = "litek8s.dev/backup-timeline";
 
-/// The annotation of the namespace `kube-system` that has the time of a restore, until the owner confirms that restore.
+/// Annotation of the Namespace `kube-system`: the time of a restore that waits for `litek8s restore confirm`.
 pub const UNCONFIRMED: &str = "litek8s.dev/restore-unconfirmed";
 
 /// Whether a cluster with this value of [`UNCONFIRMED`] must leave the repository unchanged.

@@ -13,7 +13,7 @@ use super::transfer::Location;
 use super::{LINK, NODE, provisioned_for};
 use litek8s_podspec::Labels;
 
-/// On a Node, by the node: its [`Inventory`] as JSON.
+/// On a Node, by the node: its volume directories and their generations ([`Inventory`]), as JSON.
 pub const INVENTORY: &str = "litek8s.dev/local-path-inventory";
 /// On a PersistentVolume, by `litek8s volume`: the number of its generation, 0 by default.
 pub const GENERATION: &str = "litek8s.dev/local-path-generation";
@@ -23,9 +23,10 @@ pub const GENERATION_PREFIX: &str = "generation.local-path.litek8s.dev/";
 /// On a new PersistentVolume, by the server: the earlier volumes of its claim's name that the server knew of, separated by
 /// commas. A node that has another one creates no empty directory beside it.
 pub const PREDECESSORS: &str = "litek8s.dev/local-path-predecessors";
-/// On a claim, by its owner: `true` gives it an empty volume although a node has an orphan of its name.
+/// Annotation of a PVC, by the user: `true` gives it an empty volume, although a node has an unused copy of an
+/// earlier PVC of that name.
 pub const START_EMPTY: &str = "litek8s.dev/start-empty";
-/// The condition of a Node whose disk is short of space because of claims. Its message names them.
+/// Condition of a Node: its disk is short of space because of the claims that the message names.
 pub const VOLUME_PRESSURE: &str = "litek8s.dev/VolumePressure";
 
 /// Where a volume is from one move to the next, written as `NUMBER:NODE:PATH`.

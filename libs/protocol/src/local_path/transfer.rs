@@ -16,17 +16,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::Ticket;
 
-/// On a PersistentVolume: the [`Location`] to which it is being copied while its pods run. Since 0.3.0.
+/// On a PersistentVolume: the node and path ([`Location`]) to which it is being copied while its pods run.
 pub const AHEAD: &str = "litek8s.dev/local-path-move-ahead";
-/// On a PersistentVolume: the [`Location`] to which it is being moved.
+/// On a PersistentVolume: the node and path ([`Location`]) to which it is being moved.
 pub const TARGET: &str = "litek8s.dev/local-path-move";
-/// Beside it: since when. It tells a move from an earlier one to the same place.
+/// On a PersistentVolume: when its move began, which tells the move from an earlier one to the same place.
 pub const STARTED: &str = "litek8s.dev/local-path-move-started";
-/// Beside that: its value, and a suffix that the command keeps changing. Since 0.3.0.
+/// On a PersistentVolume: the start of its move, and a suffix that the running command keeps changing.
 pub const RENEWED: &str = "litek8s.dev/local-path-move-renewed";
 /// When [`RENEWED`] has not changed for this long, the server takes the move back to [`AHEAD`], so that pods start.
 pub const RENEW_TIMEOUT: Duration = Duration::from_secs(60);
-/// On a PersistentVolume: the [`Location`] of a copy to delete. The server removes it when that is done.
+/// On a PersistentVolume: the node and path ([`Location`]) of a copy to delete. The server removes it when that is
+/// done.
 pub const OBSOLETE: &str = "litek8s.dev/local-path-obsolete";
 
 /// `POST` below `nodes/NAME/proxy/`, with the parameters `volume`, `path` and `directory` (`spec.local.path`): whether

@@ -1,4 +1,11 @@
 //! What a pod can ask for and this kubelet cannot give. Such a pod is refused by name, and never runs without it.
+//!
+//! # Reasons: Pods
+//!
+//! - `UnsupportedFeature`: The pod uses something that this node does not support.
+//! - `AppArmor`: The pod has an AppArmor profile, and the host has no AppArmor.
+//! - `SysctlForbidden`: A sysctl is not allowed, or belongs to a namespace that the pod shares with the host.
+//! - `PodOSNotSupported`: The pod's `os.name` is not `linux`.
 
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions};
 use litek8s_daemon::user_namespace::UserNamespace;

@@ -1,5 +1,9 @@
 //! A disk that local claims have filled. Evicting pods frees none of that space, and a taint would keep away both the
 //! other applications and the pod that could delete files. So only the writers of a claim that goes on growing are stopped.
+//!
+//! # Reasons: Nodes
+//!
+//! - `NoVolumePressure`, `ClaimsFillDisk`: Whether the disk is short of space because of PVCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,10 @@
 //! Holds the lease of one pod. Its condition becomes `True` only after its sandbox has a lease, and the lease is
 //! removed only after the API has the condition as `False`. So the leader never counts on a fence that is not there.
+//!
+//! # Reasons: Pods
+//!
+//! - `Lease`, `LeaseAndWatchdog`: The pod's fence is in force, without or with a watchdog.
+//! - `LeaseExpired`: The node killed the fenced pod, because it could not renew its lease.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,13 @@
 //! Why a pod gets no fence. It then runs like any other: stopping it would gain nothing, or releasing it would lose data.
+//!
+//! # Reasons: Pods
+//!
+//! - `LocalVolume`: The pod is not fenced, because it has data that exists only on this node.
+//! - `VolumeNotDetachable`: The pod is not fenced, because a block device's driver has `attachRequired: false`.
+//! - `NotReplaceable`: The pod is not fenced, because it has no controller or belongs to a DaemonSet.
+//! - `SupervisorTooOld`: The pod was started by a release without fencing.
+//! - `WatchdogUnavailable`: The pod is not fenced, because the node's watchdog cannot be used.
+//! - `NotRequested`, `InvalidAnnotation`: The annotation `litek8s.dev/fence` is not `true`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,30 @@
 //! `/metrics/cadvisor`: the cgroups of the machine, of each pod and of each container, with cAdvisor's names and labels.
+//!
+//! # Metrics: The kubelet port
+//!
+//! - `container_cpu_usage_seconds_total`, `container_cpu_user_seconds_total`, `container_cpu_system_seconds_total`:
+//!   The processor time of containers, pods and the machine.
+//! - `container_cpu_cfs_periods_total`, `container_cpu_cfs_throttled_periods_total`,
+//!   `container_cpu_cfs_throttled_seconds_total`, `container_spec_cpu_period`, `container_spec_cpu_quota`:
+//!   Throttling, for containers and pods with a CPU limit.
+//! - `container_memory_working_set_bytes`, `container_memory_usage_bytes`, `container_memory_rss`,
+//!   `container_memory_cache`, `container_memory_mapped_file`, `container_memory_swap`,
+//!   `container_spec_memory_limit_bytes`, `container_oom_events_total`: Memory, its limit, and kills for lack of it.
+//! - `container_threads`, `container_start_time_seconds`, `container_last_seen`: A container's threads, its start,
+//!   and the time of the sample.
+//! - `container_network_receive_bytes_total`, `container_network_receive_packets_total`,
+//!   `container_network_receive_packets_dropped_total`, `container_network_receive_errors_total`,
+//!   `container_network_transmit_bytes_total`, `container_network_transmit_packets_total`,
+//!   `container_network_transmit_packets_dropped_total`, `container_network_transmit_errors_total`: The traffic of
+//!   the machine and of pods without `hostNetwork`, by `interface`.
+//! - `container_fs_reads_total`, `container_fs_writes_total`, `container_fs_reads_bytes_total`,
+//!   `container_fs_writes_bytes_total`: Disk I/O, by `device`.
+//! - `container_fs_usage_bytes`, `container_fs_limit_bytes`: The file system of the data directory.
+//! - `container_pressure_cpu_waiting_seconds_total`, `container_pressure_cpu_stalled_seconds_total`,
+//!   `container_pressure_memory_waiting_seconds_total`, `container_pressure_memory_stalled_seconds_total`,
+//!   `container_pressure_io_waiting_seconds_total`, `container_pressure_io_stalled_seconds_total`: Pressure on the
+//!   machine, and with cgroup v2 also on containers and pods.
+//! - `machine_cpu_cores`, `machine_memory_bytes`: The machine's capacity.
 
 use std::collections::BTreeMap;
 

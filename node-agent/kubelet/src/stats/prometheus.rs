@@ -1,4 +1,12 @@
 //! `/metrics/resource`, which metrics-server and the servers read, and the node's present state in `/metrics`.
+//!
+//! # Metrics: The kubelet port
+//!
+//! - `kubelet_node_name`, `kubelet_running_pods`, `kubelet_running_containers`: The node's name, pods and containers.
+//! - `node_cpu_usage_seconds_total`, `node_memory_working_set_bytes`, `pod_cpu_usage_seconds_total`,
+//!   `pod_memory_working_set_bytes`: The usage of the node and its pods, at `/metrics/resource`.
+//! - `kube_pod_container_status_restarts_total`, `node_filesystem_size_bytes`, `node_filesystem_avail_bytes`: Restarts
+//!   of containers, and the node's disk, for `litek8s query`.
 
 use std::collections::BTreeMap;
 

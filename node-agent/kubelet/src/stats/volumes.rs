@@ -1,4 +1,10 @@
 //! The statistics of volumes, as entries of the summary and as the kubelet's `kubelet_volume_stats_*`.
+//!
+//! # Metrics: The kubelet port
+//!
+//! - `kubelet_volume_stats_capacity_bytes`, `kubelet_volume_stats_available_bytes`,
+//!   `kubelet_volume_stats_used_bytes`, `kubelet_volume_stats_inodes`, `kubelet_volume_stats_inodes_free`,
+//!   `kubelet_volume_stats_inodes_used`, `kubelet_volume_stats_health_status_abnormal`: The file system of each PVC.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,14 @@
 //! Problems of a VIP on this node, worded so that its owner can act on them.
+//!
+//! # Reasons: VipAddress
+//!
+//! - `Probing`: The node is checking that no other host has the address.
+//! - `AddressConflict`: Another program or host has the address.
+//! - `MarkOutsideMask`: The VIP's firewall mark has bits outside `firewallMarkMask`.
+//! - `ReservedTable`, `PriorityOutOfRange`: The VIP's route table or rule priority cannot be used.
+//! - `NoGateway`, `GatewayOutsideNetwork`: The VIP's router is missing, or is outside its network.
+//! - `Duplicate`: Another VipAddress on the node takes precedence.
+//! - `RpFilterStrict`: The agent could not adapt to the host's strict reverse path filter.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,5 +1,9 @@
 //! The proxy's task: feeds the index, and writes each change at once. Changes are merged only if they arrive while the
 //! kernel is busy with an earlier one.
+//!
+//! # Reasons: Events of Services
+//!
+//! - `AddressTaken`: A node does not serve one of the Service's addresses, because it has another owner.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

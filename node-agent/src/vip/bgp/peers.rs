@@ -1,5 +1,12 @@
 //! The BgpPeers of this node with their passwords: from the saved state until the API has listed them. The kind is watched
 //! only while a VipNetwork needs it, and the Secret only while a peer does.
+//!
+//! # Reasons: BgpPeer
+//!
+//! - `InvalidAddress`: `spec.address` is not a global unicast address.
+//! - `Duplicate`: Another BgpPeer has the same address.
+//! - `PasswordMissing`: The Secret with the password does not exist.
+//! - `NoSourceAddress`: The node has none of the `sourceAddresses`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,4 +1,16 @@
 //! What the states of the sessions mean for the Lease, the conditions and the metrics. Pure: times are arguments.
+//!
+//! # Reasons: BgpPeer
+//!
+//! - `NoGracefulRestart`: The router drops the routes while an agent restarts.
+//! - `RoutesIgnored`: The router sends a large routing table, which is discarded.
+//! - `NoBgpSession`: A node has no session, so its VIPs move to a node that has one.
+//!
+//! # Metrics: Agents
+//!
+//! - `litek8s_agent_bgp_session_up` (gauge, by `peer`): 1 when the session with the BgpPeer is established.
+//! - `litek8s_agent_bgp_advertised_routes` (gauge, by `peer`): Routes that are advertised to the BGP peer.
+//! - `litek8s_agent_bgp_sessions_lost_total` (counter, by `peer`): Established BGP sessions that ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

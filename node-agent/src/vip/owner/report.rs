@@ -1,4 +1,9 @@
 //! Makes the result of a pass known: to the neighbours, the API, the other components, the log and the next agent.
+//!
+//! # Reasons: Events of Services
+//!
+//! - `VipAddressConflict`: Another host has one of the Service's VIPs, or answers for it. Any other
+//!   reason that keeps a VipAddress off its node also gives an Event, whose name is that reason after `Vip`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

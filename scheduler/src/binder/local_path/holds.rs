@@ -1,6 +1,10 @@
 //! Lets pods start again on a volume whose `litek8s volume move` was killed or cut off while it kept them away.
 //!
 //! As with a Lease, the time counts from when this leader saw the last renewal, so no two clocks are compared.
+//!
+//! # Reasons: Volumes
+//!
+//! - `MoveInterrupted`: The command that moved the volume is gone, so its pods start on the old node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Has nodes delete the directories of released volumes and the copies that moves leave, and restore those that return.
+//!
+//! # Reasons: Volumes
+//!
+//! - `VolumeFailedDelete`: The node cannot move a volume's directory to the trash, and keeps trying.
 
 use std::collections::BTreeMap;
 

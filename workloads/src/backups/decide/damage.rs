@@ -1,5 +1,9 @@
 //! Keeps damage in the status from the moment it is found until a repair finds none. While a repository has damage, a repair
 //! takes the place of its check, so a check that reads no data can never clear it.
+//!
+//! # Reasons: Backups
+//!
+//! - `RepositoryDamaged`, `RepositoryRepaired`: Events for damage in the repository, and for its repair.
 
 use std::collections::BTreeSet;
 

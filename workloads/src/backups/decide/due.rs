@@ -1,4 +1,8 @@
 //! What makes a task pending: the schedule, a request, changed settings, and the end of a backoff or of an obstacle.
+//!
+//! # Reasons: Backups
+//!
+//! - `UnknownClaim`: Event for a request that names a PVC that is not backed up.
 
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

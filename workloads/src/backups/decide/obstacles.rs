@@ -1,4 +1,11 @@
 //! What keeps a task from running. Such a task fails without a backoff, and is retried when the obstacle is gone.
+//!
+//! # Reasons: Why a backup failed
+//!
+//! - `NoPassphrase`: The Secret has no passphrase for cluster snapshots, which `litek8s backup init` adds.
+//! - `NoNode`, `NodeNotReady`: The node for the job does not exist, or is not ready.
+//! - `VolumeMoving`: The volume is being moved, and the backup is retried.
+//! - `VolumeSuperseded`: The volume's directory is outdated, so it is not backed up.
 
 use litek8s_crds::backup::{ANNOTATION_EXCLUDE, SNAPSHOT_PASSPHRASE_KEY};
 use litek8s_protocol::local_path::inventory;

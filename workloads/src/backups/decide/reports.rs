@@ -1,4 +1,10 @@
 //! Records the progress and the results of jobs.
+//!
+//! # Reasons: Backups
+//!
+//! - `RepositoryOpened`, `RepositoryChanged`: Events for a repository that was opened first, or was replaced by
+//!   another.
+//! - `BackupFailed`, `MaintenanceFailed`: Events for a failed backup, or a failed check or cleanup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,26 @@
 //! The rules that decide whether a VIP stays on its node. They are tried in order, and the first that has an opinion
 //! decides. `litek8s vip explain` prints that rule's name, and docs/networking/virtual-ips.md lists the names.
+//!
+//! # Reasons: Why a VIP stays or moves
+//!
+//! - `TakenOver`: The VIP stays on the standby that took it while no API server answered.
+//! - `InvalidConfiguration`: The VIP stays while its VipNetwork or the VipConfig cannot be used.
+//! - `SiteCutOff`: The VIP stays, because its node's site is cut off or has just come back.
+//! - `FailoverTimeout`: The VIP waits for a silent node that still has time to return.
+//! - `NodeIneligible`: The VIP leaves a node that is dead, not ready, drained, excluded or unable to serve the
+//!   network.
+//! - `KernelRefused`: The VIP leaves a node whose kernel has refused it for 10 s.
+//! - `NeverReady`: The VIP leaves a node that has no working agent and never configured it.
+//! - `LocalEndpoint`: The VIP stays on a node with a ready endpoint.
+//! - `Forwarding`: The VIP stays on a node that forwards its traffic to other nodes.
+//! - `SilentAgent`: The VIP waits until it has expired on a node whose agent cannot release it.
+//! - `TerminatingEndpoints`: The VIP stays while terminating endpoints finish their work.
+//! - `BetterNode`: The VIP leaves a node without an endpoint for one that can serve it.
+//! - `EndpointMayReturn`: The VIP stays, because the only ready endpoints are on silent nodes.
+//! - `WithdrawDelay`: No node can serve the VIP, so it is removed after `withdrawDelaySeconds`.
+//! - `StandbyReport`: A move waits until the standbys have reported whether they took the VIP over.
+//! - `NodeCapacity`: The VIP leaves a node that is over its limit.
+//! - `Rebalance`: The VIP moves to spread the addresses over the nodes.
 
 use std::collections::BTreeMap;
 

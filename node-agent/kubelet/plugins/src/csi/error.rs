@@ -1,4 +1,9 @@
 //! Failures, worded as the events of upstream's kubelet.
+//!
+//! # Reasons: Volumes
+//!
+//! - `FailedMapVolume`, `FailedUnMount`, `VolumeResizeFailed`: A CSI driver failed to provide a block volume, to
+//!   unmount a volume, or to resize one.
 
 use std::fmt::Display;
 

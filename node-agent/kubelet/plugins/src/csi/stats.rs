@@ -1,4 +1,8 @@
 //! `NodeGetVolumeStats`. A driver is called only when somebody asks, and a slow one delays no answer for long.
+//!
+//! # Reasons: Volumes
+//!
+//! - `VolumeConditionAbnormal`: The volume is reported as unhealthy.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Stages and publishes a volume for a pod. A target is never ready before it has been checked and given to `fsGroup`.
+//!
+//! # Reasons: Volumes
+//!
+//! - `VolumeNotMounted`: The CSI driver published the volume as a plain directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
