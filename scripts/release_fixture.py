@@ -1,6 +1,7 @@
-"""Records what later versions owe to a release: its command line, and a cluster as it stored it.
+"""Records what later versions owe to a release: the names in its manual, and a cluster as it stored it.
 
-    release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME
+    release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME,
+                                            and rewrites compat/releases/promised.txt
     release_fixture.py check                fails if the source has a format version that no fixture has
 
 It needs PYTHONPATH=compat.
@@ -26,6 +27,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import promises
 from harness.programs import BUSYBOX, KUBECTL, ROOT, run
 from harness.waiting import wait_for
 
@@ -278,7 +280,7 @@ def record(name: str, binary: Path) -> None:
         store_pod(binary, fixture / "pod")
         store_repository(binary, fixture / "repository.tar.gz")
         run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", fixture / "stored.tar.gz", ".")
-    (fixture / "cli.txt").write_text("".join(f"{line}\n" for line in command_line(binary)))
+    promises.record(command_line(binary), "HEAD")
     (fixture / "formats.txt").write_text("".join(f"{line}\n" for line in format_versions()))
 
 

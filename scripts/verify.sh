@@ -35,6 +35,7 @@ check "links in the documentation" python3 scripts/check-links.py
 check "the documentation site and its links" bash -c 'python3 scripts/test_docs_site.py && python3 scripts/docs_site.py --check'
 check "the page of results and the README's figures" python3 bench/results_page.py --check
 check "the reference of labels, reasons and metrics" python3 scripts/reference.py
+check "the names that the latest release promises" bash -c 'python3 scripts/test_promises.py && python3 scripts/promises.py'
 check "Helm chart" python3 scripts/check-chart.py
 check "format" cargo fmt --all --check
 check "shell scripts parse" bash -c 'for f in scripts/*.sh .ci/run; do bash -n "$f" || exit 1; done'

@@ -1,5 +1,5 @@
-//! The two promises to every release in `compat/releases`: its command lines keep working, and what it stored opens
-//! whole. `scripts/release_fixture.py` records a release.
+//! The two promises in `compat/releases`: the command lines of the latest release keep working, and what any release
+//! stored opens whole. `scripts/release_fixture.py` records a release.
 
 #[path = "releases/command_line.rs"]
 mod command_line;

@@ -1,5 +1,6 @@
-//! Every subcommand, flag and variable of a release is still understood, unless the changelog gives its replacement.
-//! Nothing but `--help` is ever run.
+//! Every subcommand, flag and variable that the latest release's manual shows is still understood, unless it was
+//! removed on purpose. Nothing but `--help` is ever run. `scripts/promises.py` checks the other promised names, and
+//! that the changelog names each removal.
 
 use std::collections::HashMap;
 use std::process::{Command, Output};
@@ -7,11 +8,11 @@ use std::process::{Command, Output};
 use anyhow::{Result, ensure};
 use litek8s_compat::litek8s;
 
-/// A subcommand or flag on each line, which later releases have removed.
+const PROMISED: &str = include_str!("../../../releases/promised.txt");
 const REMOVED: &str = include_str!("../../../releases/removed.txt");
 
-fn removed() -> impl Iterator<Item = &'static str> {
-    REMOVED.lines().filter(|line| !line.starts_with('#'))
+fn command_lines(list: &str) -> impl Iterator<Item = &str> {
+    list.lines().filter(|line| line.starts_with("litek8s"))
 }
 
 /// The help texts of the binary under test, by subcommand.
@@ -23,7 +24,7 @@ fn run_with_help(words: &[&str]) -> Result<Output> {
 }
 
 impl Help {
-    /// Whether a line of `cli.txt` still holds.
+    /// Whether a line of `promised.txt` still holds.
     fn understands(&mut self, line: &str) -> Result<bool> {
         let words: Vec<&str> = line.split(' ').skip(1).collect();
         let end = words.iter().position(|word| word.starts_with(['-', '$'])).unwrap_or(words.len());
@@ -59,22 +60,18 @@ impl Help {
 #[test]
 fn every_subcommand_flag_and_variable_of_a_release_is_understood() -> Result<()> {
     let mut help = Help::default();
-    for release in super::releases()? {
-        let mut gone = Vec::new();
-        for line in std::fs::read_to_string(release.join("cli.txt"))?.lines() {
-            let is_removed = removed().any(|item| format!("{line} ").starts_with(&format!("{item} ")));
-            if !is_removed && !help.understands(line)? {
-                gone.push(line.to_owned());
-            }
+    ensure!(command_lines(PROMISED).next().is_some(), "no command is promised");
+    let mut gone = Vec::new();
+    for line in command_lines(PROMISED) {
+        let is_removed =
+            command_lines(REMOVED).any(|item| format!("{line} ").starts_with(&format!("{item} ")));
+        if !is_removed && !help.understands(line)? {
+            gone.push(line);
         }
-        ensure!(gone.is_empty(), "{} had these:\n{}", release.display(), gone.join("\n"));
     }
-    let changelog = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../CHANGELOG.md"))?;
-    for item in removed() {
+    ensure!(gone.is_empty(), "these are promised, but not understood:\n{}", gone.join("\n"));
+    for item in command_lines(REMOVED) {
         ensure!(!help.understands(item)?, "`{item}` is still understood: take it out of removed.txt");
-        let name = item.trim_end_matches(" VALUE");
-        let name = name.find(" --").map_or(name, |flag| &name[flag + 1..]);
-        ensure!(changelog.contains(name), "the changelog does not say what replaces `{name}`");
     }
     for never in [
         "litek8s kettle",
