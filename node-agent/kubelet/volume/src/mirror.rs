@@ -242,6 +242,7 @@ fn remove_attributes(file: &File) -> io::Result<()> {
 }
 
 /// By the least that the file system stores. A reader that goes by size and time then never takes a copy for the stored file.
+/// A file that was copied is therefore restored with that slightly later modification time.
 fn advance_modification_time(file: &File) -> io::Result<()> {
     let time = file.metadata()?.modified()?;
     for step in [Duration::from_nanos(1), Duration::from_micros(1), Duration::from_secs(1)] {

@@ -1,4 +1,7 @@
 //! One pod's use of one volume, and the arguments that follow from it for a driver. Pure.
+//!
+//! A driver receives only the first of a PersistentVolume's access modes. A CSIDriver's `seLinuxMount` has no effect,
+//! because containers get no SELinux labels.
 
 use std::fmt::Display;
 use std::path::PathBuf;
