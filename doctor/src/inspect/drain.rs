@@ -100,12 +100,13 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    /// Adds a Service with one ready endpoint on each of the nodes.
+    /// Adds a Service with one ready endpoint on each of the nodes. Only these can hold its VIPs.
     fn add_service(objects: &mut Objects, name: &str, ips: &[&str], nodes: &[&str]) {
         objects.services.push(read(json!({
             "metadata": {"namespace": "default", "name": name, "uid": format!("uid-{name}"),
                 "labels": {names::LABEL_INGRESS: names::ENABLED}},
-            "spec": {"clusterIP": "10.43.0.9", "externalIPs": ips, "ports": [{"port": 80}]},
+            "spec": {"clusterIP": "10.43.0.9", "externalIPs": ips, "externalTrafficPolicy": "Local",
+                "ports": [{"port": 80}]},
         })));
         let endpoint = |(number, node)| json!({"addresses": [format!("10.42.1.{number}")], "nodeName": node});
         objects.slices.push(read(json!({
