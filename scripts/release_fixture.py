@@ -1,7 +1,7 @@
 """Records what later versions owe to a release: the names in its manual, and a cluster as it stored it.
 
-    release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME,
-                                            and rewrites compat/releases/promised.txt
+    release_fixture.py record NAME BINARY   as root, in a checkout of the release: writes compat/releases/NAME
+    release_fixture.py promise BINARY       in a checkout of the release: rewrites compat/releases/promised.txt
     release_fixture.py check                fails if the source has a format version that no fixture has
 
 It needs PYTHONPATH=compat.
@@ -280,7 +280,6 @@ def record(name: str, binary: Path) -> None:
         store_pod(binary, fixture / "pod")
         store_repository(binary, fixture / "repository.tar.gz")
         run("tar", "--numeric-owner", "--sort=name", "-C", out, "-czf", fixture / "stored.tar.gz", ".")
-    promises.record(command_line(binary), "HEAD")
     (fixture / "formats.txt").write_text("".join(f"{line}\n" for line in format_versions()))
 
 
@@ -295,6 +294,8 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["record", name, binary]:
             record(name, Path(binary).resolve())
+        case ["promise", binary]:
+            promises.record(command_line(Path(binary).resolve()), "HEAD")
         case ["check"]:
             check()
         case _:
