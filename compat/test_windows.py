@@ -201,7 +201,7 @@ def volumes_and_backups(laptop):
     laptop.type("backup list", r"\w{8} +default/data")
     laptop.type("backup check --read-data", "intact")
     cluster.kubectl("exec", "deploy/notes", "--", "sh", "-c", "echo second >/data/note")
-    laptop.type("backup restore data --evict", "now uses the backup")
+    laptop.type("restore claim data --yes", "now uses the backup")
     expect(laptop.pod_reads("note") == "first\n", "the restore did not bring the file back")
     restore_points(laptop)
 
@@ -217,7 +217,7 @@ def volumes_and_backups(laptop):
     name = next(pv for pv in cluster.kubectl_get("pv")["items"] if pv["spec"]["claimRef"]["name"] == "photos")
     expect(name["spec"]["local"]["path"] == f"{directory}/photos", name)
     cluster.kubectl("delete", "deploy/notes", "pvc/data")
-    laptop.until("volume restore default/data", "reserved for the PVC default/data")
+    laptop.until("restore claim default/data --yes", "reserved for the PVC default/data")
 
 
 def administration(laptop):

@@ -237,7 +237,8 @@ def store_repository(binary: Path, archive: Path) -> None:
                 kubectl(f"wait --for condition={condition} --timeout 240s backupconfig/default")
         finally:
             run(binary, "dev", "down")
-        restore = ["backup", "restore-server", "--repository", str(repository), "--password-file", str(password)]
+        credential = f"RESTIC_PASSWORD={password}"
+        restore = ["restore", "cluster", "--repository", str(repository), "--credential", credential, "--yes"]
         run(binary, *restore, "--passphrase-file", passphrase, "--data-dir", out / "restored", "--node-name", "server")
         refuse_secrets(out / "restored", secrets)
         names = [path.name for path in (repository, password, passphrase)]

@@ -1,13 +1,9 @@
 //! `litek8s backup`. The nodes run restic, so the command needs only the API, and no file of a volume passes through it.
-//! Only `restore-server` opens the repository itself, as `litek8s restore cluster` does.
 
 mod check;
 mod init;
 mod list;
-mod restore;
 mod run;
-#[cfg(target_os = "linux")]
-mod server;
 
 use std::path::PathBuf;
 
@@ -34,7 +30,7 @@ enum Action {
     /// Back up now, and wait for the result
     Run(run::Run),
     /// Show the complete backups in the repository
-    #[command(visible_alias = "ls")]
+    #[command(alias = "ls", hide = true)]
     List(list::List),
     /// Check the repository for damage. Backups cannot run during the check
     Check {
@@ -42,11 +38,6 @@ enum Action {
         #[arg(long)]
         read_data: bool,
     },
-    /// Restore PersistentVolumeClaims (PVCs) from a backup; `litek8s restore claim` replaces this
-    Restore(restore::Restore),
-    /// Restore the cluster from a backup repository; `litek8s restore cluster` replaces this
-    #[cfg(target_os = "linux")]
-    RestoreServer(server::RestoreServer),
 }
 
 impl Command {
@@ -60,9 +51,6 @@ impl Command {
             let consequence = match self.action {
                 Action::Init(_) => "; run this again to finish",
                 Action::Run(_) => "; the backup continues in the background",
-                Action::Restore(_) => "; nothing was deleted: run this again to finish",
-                #[cfg(target_os = "linux")]
-                Action::RestoreServer(_) => "; nothing was deleted: run this again to finish",
                 Action::List(_) | Action::Check { .. } => "",
             };
             let result = shutdown.run_until_cancelled(self.dispatch(&running)).await;
@@ -81,9 +69,6 @@ impl Command {
             Action::Run(run) => run.run(&client.await?).await,
             Action::List(list) => list.run(&jobs(client.await?).await?).await,
             Action::Check { read_data } => check::check(&jobs(client.await?).await?, read_data).await,
-            Action::Restore(restore) => restore.run(&client.await?, running.clone()).await,
-            #[cfg(target_os = "linux")]
-            Action::RestoreServer(restore) => restore.run().await,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `litek8s volume restore` and `import`: both reserve a directory for a claim's name.
+//! `litek8s restore claim` and `litek8s volume import`: both reserve a directory for a claim's name.
 //!
 //! They create no claim. Most of a claim's fields are immutable, so one made here would conflict with the application's
 //! manifest or chart.
@@ -27,20 +27,6 @@ const ATTEMPTS: u32 = 150;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Restore {
-    /// The volume: a name from `litek8s volume list`, its path, or its last PVC as pvc/NAME or
-    /// NAMESPACE/NAME
-    volume: String,
-    /// Bind the volume to this PVC instead of its last one
-    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
-    claim: Option<Claim>,
-    /// The volume's node. Needed if several nodes have the volume, or if another node is
-    /// unreachable
-    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
-    node: Option<String>,
-}
-
-#[derive(Debug, clap::Args)]
 pub(crate) struct Import {
     /// The absolute path of the directory on its node
     directory: PathBuf,
@@ -64,91 +50,6 @@ impl std::fmt::Display for Claim {
     }
 }
 
-impl Restore {
-    pub(crate) async fn run(mut self, client: &Client) -> Result<()> {
-        if self.volume.contains('/')
-            && let Ok(claim) = Claim::parse(&self.volume)
-        {
-            self.volume = claim.resolve(client).await?.to_string();
-        }
-        if let Some(claim) = &mut self.claim {
-            *claim = claim.resolve(client).await?;
-        }
-        let (nodes, reports) = inventory::reports(client, UNMEASURED_PATH).await?;
-        let silent = inventory::silent(&nodes, &reports);
-        let all = inventory::from_reports(client, &nodes, reports).await?;
-        let volume = self.choose(&all)?;
-        let last = || Claim::parse(volume.claim.as_deref()?).ok();
-        let claim =
-            self.claim.or_else(last).context("the volume's last PVC is unknown: specify one with --claim")?;
-        claim.check_free(client, &all, Some(&volume.name), (&volume.node, &volume.path)).await?;
-        if volume.phase.is_some() {
-            return reserve(client, volume, &claim).await;
-        }
-        if let Some(other) = all.iter().find(|other| other.name == volume.name && other.phase.is_some()) {
-            bail!(
-                "{} is on {}: to use its copy on {2}, bind it to a PVC, and run `litek8s volume \
-                 rebind {claim} --node {2} --directory {3} --evict`",
-                volume.name,
-                other.node,
-                volume.node,
-                volume.path.display()
-            );
-        }
-        // This copy gets the highest generation, and a silent node's would count as older.
-        ensure!(
-            silent.is_empty() || self.node.is_some(),
-            "newer data of {} may be on {}: run this again when all nodes answer, or pass --node \
-                 {} to use that node's copy",
-            volume.name,
-            silent.join(" or "),
-            volume.node
-        );
-        reserve(client, volume, &claim).await
-    }
-
-    fn choose<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume> {
-        let wanted = &self.volume;
-        let named = all.iter().filter(|volume| {
-            volume.name == *wanted
-                || volume.claim.as_ref() == Some(wanted)
-                || volume.path == Path::new(wanted)
-        });
-        let (bound, mut free): (Vec<_>, Vec<_>) = named
-            .filter(|volume| self.node.as_ref().is_none_or(|node| *node == volume.node))
-            .partition(|volume| volume.phase.as_deref() == Some("Bound") && volume.data != Data::Trash);
-        if free.iter().any(|volume| !volume.superseded) {
-            free.retain(|volume| !volume.superseded);
-        }
-        match free[..] {
-            [] if bound.is_empty() => {
-                bail!("no node has a volume {wanted:?}: see `litek8s restore list`")
-            }
-            [] => bail!("{wanted} is bound, and no node has an earlier volume of it"),
-            [volume] if volume.superseded && self.node.is_none() => bail!(
-                "{0} has only an older copy of {wanted}: to use it without the newer data, pass \
-                 --node {0}",
-                volume.node
-            ),
-            [volume] if matches!(volume.data, Data::Present | Data::Trash) => Ok(volume),
-            [volume] => bail!("{} does not report the directory {:?}", volume.node, volume.path),
-            _ => {
-                let describe = |volume: &&Volume| {
-                    let alike = free.iter().filter(|it| it.name == volume.name && it.node == volume.node);
-                    let name = if alike.count() > 1 {
-                        volume.path.to_string_lossy()
-                    } else {
-                        volume.name.as_str().into()
-                    };
-                    format!("{name} --node {}{}", volume.node, volume.remark())
-                };
-                let names: Vec<_> = free.iter().map(describe).collect();
-                bail!("{wanted} has several volumes; name one of: {}", names.join(", "))
-            }
-        }
-    }
-}
-
 impl Import {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let Self { directory, node, claim } = self;
@@ -159,7 +60,8 @@ impl Import {
             all.iter().filter(|volume| volume.node == node).find(|volume| volume.overlaps(&directory))
         {
             bail!(
-                "{directory:?} contains files of the volume {0}: use `litek8s volume restore {0}`",
+                "{directory:?} contains files of the volume {}: find it with `litek8s restore list`, and use \
+                 `litek8s restore claim`",
                 other.name
             );
         }
@@ -268,7 +170,7 @@ pub(crate) fn check_path(directory: &Path) -> Result<()> {
     );
     ensure!(
         !directory.iter().any(|part| part == ".trash"),
-        "this directory is in the trash, which is emptied automatically: use `litek8s volume restore`"
+        "this directory is in the trash, which is emptied automatically: use `litek8s restore claim`"
     );
     Ok(())
 }

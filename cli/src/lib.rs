@@ -40,9 +40,6 @@ enum Action {
     /// Show each volume's node and disk usage, including orphaned volumes and those in the trash
     #[command(visible_alias = "ls")]
     List(Output),
-    /// Bind a deleted, orphaned or released volume to a PersistentVolumeClaim (PVC) again; `litek8s
-    /// restore claim` replaces this
-    Restore(bind::Restore),
     /// Use an existing directory on a node as a PVC's volume. The directory is not moved, and is
     /// never deleted
     Import(bind::Import),
@@ -72,7 +69,6 @@ impl Command {
         let client = connect(self.kubeconfig.as_deref()).await?;
         let finished = match self.action {
             Action::List(output) => list::print(&client, output.format).await,
-            Action::Restore(restore) => restore.run(&client).await,
             Action::Import(import) => import.run(&client).await,
             Action::Move(transfer) => transfer.run(&client, interrupt).await,
             Action::Rebind(rebind) => rebind.run(&client, interrupt).await,

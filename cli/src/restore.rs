@@ -5,20 +5,20 @@
 
 mod claim;
 #[cfg(target_os = "linux")]
-pub(crate) mod cluster;
+mod cluster;
 mod confirm;
 pub(crate) mod consent;
 mod discard;
-pub(crate) mod files;
+mod files;
 mod list;
-pub(crate) mod lost;
+mod lost;
 mod namespace;
-pub(crate) mod plan;
-pub(crate) mod points;
+mod plan;
+mod points;
 mod reuse;
-pub(crate) mod sources;
-pub(crate) mod target;
-pub(crate) mod when;
+mod sources;
+mod target;
+mod when;
 
 use std::path::PathBuf;
 

@@ -59,10 +59,10 @@ pub(crate) enum Command {
     Linux(Box<linux::Command>),
     /// Install, change, upgrade and rebuild a cluster over SSH, from one file that lists its machines
     Cluster(litek8s_cluster_file::Command),
-    /// List, move, rebind, restore and import the local-path volumes of all nodes
+    /// List, move, rebind and import the local-path volumes of all nodes
     #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list`"))]
     Volume(litek8s_cli::Command),
-    /// Run, list, check and restore backups of volumes and cluster state
+    /// Set up, run and check backups of volumes and cluster state
     #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list` and \
      `--missing`"))]
     Backup(litek8s_cli::backup::Command),
@@ -77,7 +77,7 @@ pub(crate) enum Command {
     /// Run a load balancer that gives clients one address for several API servers
     #[command(args = [litek8s_lb::https_check_flag(), config::flag()])]
     Lb(litek8s_lb::Options),
-    /// List and remove servers, save and restore cluster snapshots, and recover from a lost quorum
+    /// List and remove servers, save cluster snapshots, and recover from a lost quorum
     #[command(subcommand, mut_subcommand("list", with_output))]
     Server(Server),
     /// Show the encryption of Secrets at rest, and rotate its keys
@@ -95,7 +95,7 @@ pub(crate) enum Command {
     RevokeMachine(litek8s_cluster::revocation::RevokeMachine),
     /// Run a disposable multi-node cluster on this machine, and simulate failures in it
     Dev(litek8s_dev::Options),
-    /// Inspect virtual IPs: which node holds each one and why, and any problems
+    /// Inspect virtual IPs: which node holds each one, and why
     #[command(subcommand)]
     #[cfg_attr(target_os = "linux", command(mut_subcommand("diff", with_output)))]
     Vip(Vip),
@@ -165,7 +165,7 @@ pub(crate) enum Server {
     /// node's volumes are kept
     #[cfg(target_os = "linux")]
     Reset(litek8s_cluster::reset::Reset),
-    /// Save and restore cluster snapshots: encrypted files with the cluster's objects and keys, but
+    /// Save and verify cluster snapshots: encrypted files with the cluster's objects and keys, but
     /// no volumes
     #[command(subcommand, mut_subcommand("verify", with_output))]
     Snapshot(Snapshot),
@@ -177,19 +177,6 @@ pub(crate) enum Snapshot {
     Save(litek8s_cluster::snapshot::Save),
     /// Check a snapshot, and show what is in it
     Verify(litek8s_cluster::snapshot::Verify),
-    /// Restore a snapshot as a new cluster with one server
-    #[cfg(target_os = "linux")]
-    #[group(skip)]
-    Restore {
-        #[command(flatten)]
-        flags: litek8s_cluster::snapshot::Restore,
-        /// If the data directory already holds a server, move its data aside. The node's volumes
-        /// are kept
-        #[arg(long)]
-        replace: bool,
-        #[command(flatten)]
-        lost: litek8s_cluster::snapshot::lost::Lost,
-    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -207,6 +194,7 @@ pub(crate) enum Vip {
         undo: bool,
     },
     /// Show problems and risks of virtual IPs and gateways on all nodes
+    #[command(hide = true)]
     Doctor(litek8s_doctor::inspect::Doctor),
     /// Show the kernel changes that this machine's agent would make now
     #[cfg(target_os = "linux")]

@@ -1,5 +1,5 @@
-//! The groups and examples of `--help`, and pointers for commands that need Linux or that k3s and kubectl spell
-//! differently.
+//! The groups and examples of `--help`, and pointers for commands that need Linux, that were removed, or that k3s and
+//! kubectl spell differently.
 
 use std::ffi::OsString;
 
@@ -48,7 +48,6 @@ revoke-machine pi-2
 volume list -n shop
 volume move pvc/data -n shop --to pi-2
 backup init /mnt/backups --node pi-2
-backup list pvc/data -n shop
 restore list -n shop
 restore claim pvc/data -n shop --at 7d
 restore files pvc/data -n shop photos/cat.jpg --to .
@@ -78,10 +77,23 @@ const LINUX_ONLY: &[(&str, &str)] = &[
     ("cni", "the container runtime of a node runs it"),
     ("server recover", ON_A_SERVER),
     ("server reset", ON_A_SERVER),
-    ("server snapshot restore", ON_A_SERVER),
-    ("backup restore-server", ON_A_SERVER),
     ("restore cluster", ON_A_SERVER),
     ("vip diff", ON_A_NODE),
+];
+
+/// The commands of 0.4.0 that `litek8s restore` has replaced, and what to run instead.
+const REMOVED: &[(&str, &str)] = &[
+    (
+        "backup restore",
+        "use `litek8s restore claim`, with --point for --backup and --at for --before; for --path, use \
+         `litek8s restore files`",
+    ),
+    (
+        "backup restore-server",
+        "use `litek8s restore cluster`, with --credential RESTIC_PASSWORD=FILE for --password-file",
+    ),
+    ("volume restore", "use `litek8s restore claim`; `litek8s restore list` shows the copies of each PVC"),
+    ("server snapshot restore", "use `litek8s restore cluster --snapshot FILE`"),
 ];
 
 /// Groups the commands, and adds the examples.
@@ -136,20 +148,27 @@ pub(crate) fn with_section(command: Command, title: &str, lines: &str) -> Comman
     }
 }
 
-/// What to say if `error` is about a command that this binary lacks because it needs Linux.
-pub(crate) fn needs_linux(arguments: &[OsString], error: &clap::Error) -> Option<String> {
+/// What to say if `error` is about a command that this binary lacks, because it was removed or needs Linux.
+pub(crate) fn unavailable(arguments: &[OsString], error: &clap::Error) -> Option<String> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
-    let (path, instead) = linux_only(arguments, &unknown).filter(|(path, _)| is_lacking(path))?;
+    if let Some((path, instead)) = entry(REMOVED, arguments, &unknown) {
+        return Some(format!("`litek8s {path}` was removed: {instead}"));
+    }
+    let (path, instead) = entry(LINUX_ONLY, arguments, &unknown).filter(|(path, _)| is_lacking(path))?;
     Some(format!("`litek8s {path}` needs Linux: {instead}"))
 }
 
-/// The entry of [`LINUX_ONLY`] that the arguments name, if its last word is the `unknown` one.
-fn linux_only(arguments: &[OsString], unknown: &str) -> Option<(&'static str, &'static str)> {
+/// The entry of `table` that the arguments name, if its last word is the `unknown` one.
+fn entry<'a>(
+    table: &[(&'a str, &'a str)],
+    arguments: &[OsString],
+    unknown: &str,
+) -> Option<(&'a str, &'a str)> {
     let is_named = |(path, _): &(&str, _)| {
         let mut given = arguments.iter().skip(1);
         path.rsplit(' ').next() == Some(unknown) && path.split(' ').all(|name| given.any(|word| word == name))
     };
-    LINUX_ONLY.iter().copied().find(is_named)
+    table.iter().copied().find(is_named)
 }
 
 /// What to use instead of a command line that was refused.
@@ -209,14 +228,29 @@ mod tests {
     }
 
     #[test]
+    fn a_removed_command_names_its_replacement() {
+        for (line, replacement) in [
+            ("litek8s backup -n shop restore data --evict", "`litek8s restore claim`"),
+            ("litek8s backup restore-server --help", "`litek8s restore cluster`"),
+            ("litek8s volume restore pvc/data", "`litek8s restore claim`"),
+            ("litek8s help server snapshot restore", "`litek8s restore cluster --snapshot FILE`"),
+        ] {
+            let arguments: Vec<OsString> = line.split(' ').map(Into::into).collect();
+            let error = crate::cli::command().try_get_matches_from(&arguments).unwrap_err();
+            let message = unavailable(&arguments, &error).expect(line);
+            assert!(message.contains("was removed") && message.contains(replacement), "{message}");
+        }
+    }
+
+    #[test]
     fn an_unknown_word_is_a_command_of_linux_only_below_its_parents() {
         let named = |line: &str, unknown| {
             let arguments: Vec<OsString> = line.split(' ').map(Into::into).collect();
-            linux_only(&arguments, unknown).map(|(path, _)| path)
+            entry(LINUX_ONLY, &arguments, unknown).map(|(path, _)| path)
         };
         assert_eq!(named("litek8s --log debug install server", "install"), Some("install"));
-        assert_eq!(named("litek8s help server snapshot restore", "restore"), Some("server snapshot restore"));
-        assert_eq!(named("litek8s server restore", "restore"), None);
+        assert_eq!(named("litek8s help restore cluster", "cluster"), Some("restore cluster"));
+        assert_eq!(named("litek8s server cluster", "cluster"), None);
         assert_eq!(named("litek8s token rotat agent", "rotat"), None);
     }
 }

@@ -104,10 +104,6 @@ fn start(cli: Cli) -> anyhow::Result<()> {
                 snapshot::verify_as(&verify, cli.output.format)
             }
             #[cfg(target_os = "linux")]
-            Command::Server(Server::Snapshot(Snapshot::Restore { flags, replace, lost })) => {
-                snapshot::restore_with(flags, replace, lost).await
-            }
-            #[cfg(target_os = "linux")]
             Command::Server(Server::Reset(reset)) => reset.run().await,
             Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
             Command::Certificate(command) => interruptible(command.run_as(cli.output.format)).await,

@@ -18,7 +18,7 @@ pub(crate) fn cli(arguments: Vec<OsString>) -> anyhow::Result<Cli> {
     let command = list_aliases(crate::cli::command());
     client_flags::reorder(&command, &mut arguments);
     let matches = command.try_get_matches_from(&arguments).unwrap_or_else(|error| {
-        if let Some(refusal) = help::needs_linux(&arguments, &error) {
+        if let Some(refusal) = help::unavailable(&arguments, &error) {
             eprintln!("litek8s: {refusal}");
             std::process::exit(error.exit_code());
         }

@@ -32,7 +32,6 @@ use crate::protocol::SNAPSHOT_PATH;
 use crate::retry;
 use crate::shared::Shared;
 use crate::{lease, membership, reset};
-use lost::Lost;
 pub use plan::Plan;
 pub use source::{Destination, Source};
 
@@ -66,22 +65,6 @@ pub struct Verify {
     /// File with the snapshot's passphrase.
     #[arg(long, value_name = "FILE", default_value = GENERATED_PASSPHRASE)]
     pub passphrase_file: PathBuf,
-}
-
-/// Flags of `litek8s server snapshot restore`.
-#[derive(Debug, Clone, Args)]
-pub struct Restore {
-    /// The snapshot.
-    pub file: PathBuf,
-    /// File with the snapshot's passphrase.
-    #[arg(long, value_name = "FILE", default_value = GENERATED_PASSPHRASE)]
-    pub passphrase_file: PathBuf,
-    /// The server's data directory. Stop the server first.
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
-    pub data_dir: PathBuf,
-    /// The name that the restored server will run under; the hostname by default.
-    #[arg(long, value_name = "NAME")]
-    pub node_name: Option<String>,
 }
 
 /// Writes the whole cluster to a file, and reads the file again to verify it.
@@ -157,29 +140,6 @@ pub fn verify_as(verify: &Verify, format: Format) -> anyhow::Result<()> {
     let summary = summary.with_context(|| file.clone())?;
     let json = serde_json::json!({"file": file, "objects": summary.objects, "revision": summary.revision});
     Ok(format.print(report(&verify.file, summary), &json)?)
-}
-
-/// Creates a data directory from a snapshot: a new cluster of one server, with the objects and keys of the old one.
-pub fn restore(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
-    restore_with(restore, false, Lost::default())
-}
-
-/// Like [`restore`], but the files of a server that is in the directory are [set aside](reset).
-pub fn replace(restore: Restore) -> BoxFuture<'static, anyhow::Result<()>> {
-    restore_with(restore, true, Lost::default())
-}
-
-/// Like [`restore`] or [`replace`], and frees the names of the `lost` nodes.
-pub fn restore_with(restore: Restore, replace: bool, lost: Lost) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(unpack(restore, replace, lost))
-}
-
-async fn unpack(restore: Restore, replace: bool, lost: Lost) -> anyhow::Result<()> {
-    let source = Source::open(&restore.file, &Passphrase::read(&restore.passphrase_file)?)?;
-    let destination = Destination { replace, ..Destination::new(restore.data_dir, restore.node_name, lost) };
-    let plan = source.plan(&destination).context("nothing was changed")?;
-    source.restore(&destination).await?;
-    Ok(print(plan.next_steps())?)
 }
 
 /// Refuses a data directory whose restore or reset was not completed.

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
 use litek8s_apiserver::servers::{command, snapshot};
+use litek8s_cluster::passphrase::Passphrase;
+use litek8s_cluster::snapshot::lost::Lost;
 use litek8s_daemon::join_token::TokenSource;
 use serde_json::{Value, json};
 
@@ -434,25 +436,24 @@ async fn a_snapshot_starts_a_cluster_elsewhere() {
     two.stop().await;
     one.stop().await;
 
-    let restore = |directory: &tempfile::TempDir| snapshot::Restore {
-        file: path("cluster"),
-        passphrase_file: path("passphrase"),
-        data_dir: directory.path().join("data"),
-        node_name: Some("elsewhere".to_owned()),
+    let restore = async |directory: &tempfile::TempDir| {
+        let source = snapshot::Source::open(&path("cluster"), &Passphrase::read(&path("passphrase"))?)?;
+        let (data_dir, name) = (directory.path().join("data"), Some("elsewhere".to_owned()));
+        source.restore(&snapshot::Destination::new(data_dir, name, Lost::default())).await
     };
     // A restore that fails half-way leaves nothing that a server would start from.
     let half = tempfile::tempdir().unwrap();
     let in_the_way = half.path().join("data/raft");
     std::fs::create_dir(half.path().join("data")).unwrap();
     std::fs::write(&in_the_way, "").unwrap();
-    assert!(snapshot::restore(restore(&half)).await.is_err());
+    assert!(restore(&half).await.is_err());
     std::fs::remove_file(in_the_way).unwrap();
     let refused = format!("{:#}", Running::try_start_over(half, &[]).await.unwrap_err());
     assert!(refused.contains("restore again"), "{refused}");
 
     let directory = tempfile::tempdir().unwrap();
-    snapshot::restore(restore(&directory)).await.unwrap();
-    assert!(snapshot::restore(restore(&directory)).await.is_err(), "a cluster is there now");
+    restore(&directory).await.unwrap();
+    assert!(restore(&directory).await.is_err(), "a cluster is there now");
     let flags = ["--cluster-init", "--node-name", "elsewhere"];
     let restored = Running::start_over(directory, &[&flags[..], &RAFT].concat()).await;
     assert_eq!(restored.ca(), ca);

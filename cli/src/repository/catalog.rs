@@ -11,20 +11,16 @@ use litek8s_daemon::errln;
 use litek8s_protocol::backup::{Snapshot, Task, timeline};
 
 use super::jobs::{self, Jobs};
-use super::time::parse_time;
 
 /// A backup that is further ahead of this machine's clock is dated wrongly, or that clock is wrong.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
-/// The flags that choose another backup than the newest.
-#[derive(Debug, Default, clap::Args)]
+/// Which backup to use, if not the newest.
+#[derive(Debug, Default)]
 pub(crate) struct Choice {
-    /// A backup ID from `litek8s backup list`. Selects that backup and the others from the same run
-    #[arg(long, alias = "point", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// The start of an ID. It selects that backup and the others from the same run.
     pub(crate) backup: Option<String>,
-    /// Use the latest backup up to this time: 2026-03-01 or 2026-03-01T18:00 (both UTC),
-    /// 2026-03-01T18:00+01:00, or an age such as 36h or 7d
-    #[arg(long, alias = "at", value_name = "TIME", value_parser = parse_time, conflicts_with = "backup")]
+    /// Selects the latest backup up to this time.
     pub(crate) before: Option<Timestamp>,
 }
 
@@ -223,6 +219,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::repository::time::parse_time;
 
     /// An ID is the claim and the day. `a` and `b` share a pod.
     fn catalog() -> Catalog {

@@ -42,7 +42,7 @@ pub(super) struct RestoreClaims {
 impl RestoreClaims {
     pub(super) async fn run(self, client: &Client, running: Running) -> Result<()> {
         let Self { claims, missing, from, other, when, placement, partial, consent } = self;
-        let request = Request { claims, into: other, from, when, placement, partial, ..Request::default() };
+        let request = Request { claims, into: other, from, when, placement, partial };
         if missing {
             return lost::restore(client, running, &request, consent).await;
         }

@@ -3,7 +3,7 @@
 
 mod keys;
 mod points;
-pub(crate) mod repository;
+mod repository;
 
 use std::path::{Path, PathBuf};
 

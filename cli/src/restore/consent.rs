@@ -18,9 +18,6 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// That of the released commands, which never ask.
-    pub(crate) const GIVEN: Self = Self { dry_run: false, yes: true };
-
     /// Whether only the plan is to be shown.
     pub fn is_dry_run(self) -> bool {
         self.dry_run

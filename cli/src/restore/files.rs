@@ -21,32 +21,32 @@ use crate::repository::damage;
 pub(crate) use answer::Answer;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Files {
+pub(super) struct Files {
     /// The PVC whose files you want
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
-    pub(crate) claim: Claim,
+    claim: Claim,
     /// Files or directories, relative to the root of the PVC; . is all of it
     #[arg(value_name = "PATH", value_parser = parse_path, required_unless_present = "list")]
-    pub(crate) paths: Vec<String>,
+    paths: Vec<String>,
     /// List the files instead of restoring them
     #[arg(long, conflicts_with_all = ["to", "no_keep"])]
-    pub(crate) list: bool,
+    list: bool,
     /// With --list, include the contents of subdirectories
     #[arg(short = 'R', long, requires = "list")]
-    pub(crate) recursive: bool,
+    recursive: bool,
     /// Write the files into this directory on this computer instead of into the PVC. No file there is
     /// overwritten
     #[arg(long, value_name = "DIR")]
-    pub(crate) to: Option<PathBuf>,
+    to: Option<PathBuf>,
     /// Do not keep the files that are replaced in the PVC, so that less free space is needed
     #[arg(long, conflicts_with = "to")]
-    pub(crate) no_keep: bool,
+    no_keep: bool,
     #[command(flatten)]
-    pub(crate) when: When,
+    when: When,
     #[command(flatten)]
-    pub(crate) consent: Consent,
+    consent: Consent,
     #[command(flatten)]
-    pub(crate) output: Output,
+    output: Output,
 }
 
 /// The chosen files of the chosen restore point.
@@ -57,7 +57,7 @@ struct Selection<'a> {
 }
 
 impl Files {
-    pub(crate) async fn run(self, sources: &Sources) -> Result<()> {
+    pub(super) async fn run(self, sources: &Sources) -> Result<()> {
         ensure!(self.paths.len() <= MAX_PATHS, "give at most {MAX_PATHS} paths, or their directory");
         ensure!(self.list || self.output.format == Format::Text, "-o json needs --list");
         let claim = self.claim.resolve(&sources.client).await?;
@@ -146,7 +146,7 @@ fn line(entry: &Entry) -> String {
     format!("{time:20} {size:>11}   {}{mark}", entry.path)
 }
 
-pub(crate) fn parse_path(text: &str) -> Result<String> {
+fn parse_path(text: &str) -> Result<String> {
     // An empty argument is more likely an unset variable than a wish for everything.
     ensure!(!text.is_empty(), "expected a path; . is the root of the PVC");
     files::normalize(text).context("a path must stay inside the PVC, so it cannot contain `..`")

@@ -8,7 +8,7 @@ use litek8s_daemon::errln;
 use litek8s_protocol::backup::Snapshot;
 
 use super::lost;
-use super::points::{self, Kind, Point};
+use super::points::{Kind, Point};
 use super::reuse::Reuse;
 use super::sources::Sources;
 use super::target::{Placement, Target};
@@ -30,8 +30,6 @@ pub(crate) struct Request {
     pub(crate) placement: Placement,
     /// Whether a damaged backup's intact files may replace the claim's data.
     pub(crate) partial: bool,
-    /// `Some` for `litek8s backup restore`, which uses only backups, shows no plan, and evicts pods only if this is true.
-    pub(crate) released_evict: Option<bool>,
 }
 
 pub(crate) struct Plan<'a> {
@@ -72,11 +70,7 @@ impl<'a> Plan<'a> {
         }
         sources.catalog.align(&mut backups);
         for (claim, backup) in unpacked.into_iter().zip(backups) {
-            let target = Target::plan(client, all, claim, backup, &request.placement).await?;
-            if request.released_evict.is_some() && request.when.is_newest() && request.into.is_none() {
-                check_no_newer_copy(sources, &target)?;
-            }
-            steps.push(Step::Unpack(target));
+            steps.push(Step::Unpack(Target::plan(client, all, claim, backup, &request.placement).await?));
         }
         let plan = Self { sources, all, request: request.clone(), are_lost: false, steps };
         match plan.replacement().check_other_claims(all).await {
@@ -101,10 +95,8 @@ impl<'a> Plan<'a> {
 
     /// Shows what will be done and what it replaces, and warns of newer data.
     pub(crate) async fn print(&self) -> Result<()> {
-        if self.request.released_evict.is_none() {
-            for step in &self.steps {
-                step.print(self.sources, self.all, self.replacement().pods == Pods::Evict).await?;
-            }
+        for step in &self.steps {
+            step.print(self.sources, self.all, self.replacement().pods == Pods::Evict).await?;
         }
         for step in &self.steps {
             self.sources.warn_of_alternatives(step.point(self.sources)?);
@@ -160,11 +152,7 @@ impl<'a> Plan<'a> {
     }
 
     fn replacement(&self) -> Replacement<'_> {
-        let pods = match (self.request.released_evict, self.are_lost) {
-            (Some(true), _) | (None, false) => Pods::Evict,
-            (Some(false) | None, true) => Pods::MayWait,
-            (Some(false), false) => Pods::Refuse,
-        };
+        let pods = if self.are_lost { Pods::MayWait } else { Pods::Evict };
         let volumes = self.steps.iter().filter_map(|it| Some((it.bound()?.clone(), it.location()))).collect();
         Replacement { client: &self.sources.client, volumes, pods }
     }
@@ -187,10 +175,6 @@ impl<'a> Plan<'a> {
 }
 
 fn choose<'a>(sources: &'a Sources, claim: &str, request: &Request) -> Result<&'a Point> {
-    if request.released_evict.is_some() {
-        sources.jobs()?;
-        return sources.point_of(sources.catalog.choose(claim, &request.when.choice())?);
-    }
     let point = sources.choose(claim, &request.when)?;
     // This copy would become the volume's newest, and one that is unknown now would count as older.
     if let Some(gap) =
@@ -202,21 +186,4 @@ fn choose<'a>(sources: &'a Sources, claim: &str, request: &Request) -> Result<&'
         );
     }
     Ok(point)
-}
-
-/// `litek8s backup restore` shows no plan, so it stops rather than pass over newer data.
-fn check_no_newer_copy(sources: &Sources, target: &Target<'_>) -> Result<()> {
-    let (claim, backup) = (&target.claim, sources.point_of(target.backup)?);
-    let own = sources.points_of(&claim.to_string());
-    let candidates = if target.bound.is_some() { points::newer(&own, backup) } else { own };
-    match candidates.iter().find(|it| it.is_candidate && it.kind != Kind::Backup) {
-        Some(copy) => bail!(
-            "{} still has data of {claim}, which may be newer: the {copy}. To use that data, run `litek8s restore claim \
-             {claim} --point {}`. To use the backup instead, pass --backup {}",
-            copy.node,
-            copy.id,
-            backup.id
-        ),
-        None => Ok(()),
-    }
 }

@@ -128,7 +128,7 @@ impl<'a> Target<'a> {
                 if let Some(failure) = damage::of(&error) {
                     damage::report_backup(jobs, &backup.id, &backup.tags.claim, failure).await;
                 }
-                let advice = self.advice(&error, request);
+                let advice = self.advice(&error);
                 bail!("{claim} is unchanged: failed to unpack its backup on {node}: {error:#}{advice}");
             }
         };
@@ -171,14 +171,13 @@ impl<'a> Target<'a> {
         }
     }
 
-    fn advice(&self, error: &anyhow::Error, request: &Request) -> String {
+    fn advice(&self, error: &anyhow::Error) -> String {
         let claim = &self.backup.tags.claim;
         // An agent of 0.3.0 gives no reason for its check of the free space.
         if reason(error) == Some(Reason::NodeDiskFull) || error.to_string().contains("is too full") {
-            let flag = if request.released_evict.is_some() { ", or pass --path PATH" } else { "" };
             format!(
                 ". A whole PVC is restored beside its current data. To restore only the files that are missing or changed, run \
-                 `litek8s restore files {claim} PATH`{flag}. You can also choose another disk with --node or --folder, or free \
+                 `litek8s restore files {claim} PATH`. You can also choose another disk with --node or --folder, or free \
                  space with `litek8s restore discard`"
             )
         } else if reason(error) == Some(Reason::Damaged) {

@@ -27,9 +27,3 @@ impl When {
         Choice { backup: self.points.first().cloned(), before: self.at }
     }
 }
-
-impl From<Choice> for When {
-    fn from(choice: Choice) -> Self {
-        Self { at: choice.before, points: Vec::from_iter(choice.backup) }
-    }
-}

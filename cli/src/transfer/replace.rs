@@ -97,7 +97,6 @@ impl Bound {
 /// What to do about the pods of the claims.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pods {
-    Refuse,
     Evict,
     /// The old directories are gone. A pod that waits for one gets the new one, and that of a deleted Node is collected.
     MayWait,
@@ -120,9 +119,7 @@ impl Replacement<'_> {
             }
             match self.pods {
                 Pods::MayWait => bound.check_waiting(self.client, target.node).await?,
-                Pods::Refuse | Pods::Evict => {
-                    pods::check(self.client, &bound.claim, self.pods == Pods::Evict).await?
-                }
+                Pods::Evict => pods::check(self.client, &bound.claim, true).await?,
             }
         }
         Ok(())

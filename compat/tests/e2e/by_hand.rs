@@ -154,7 +154,8 @@ async fn a_server_is_a_node_too_and_its_snapshot_takes_the_agents_to_another_mac
         text.contains(&format!("{} objects at revision {}", json["objects"], json["revision"])),
         "{json}"
     );
-    snapshot("restore", "--data-dir DIR/s3 --node-name s3")?;
+    let restore = "litek8s restore cluster --snapshot DIR/all --passphrase-file DIR/passphrase";
+    machines.run(3, &format!("{restore} --data-dir DIR/s3 --node-name s3 --yes"))?;
     let _restored = machines.server(3, "")?;
     // The agent's certificate is still good, so it needs no token.
     let _home = machines.start(2, &format!("{agent} https://192.0.2.3:6443"))?;
@@ -170,7 +171,7 @@ pub(super) fn restore_command(machines: &Machines, kind: &str) -> Result<String>
     let newest =
         names.lines().rfind(|name| name.starts_with(&format!("s1-{kind}")) && !name.contains(".tmp"));
     Ok(format!(
-        "litek8s server snapshot restore DIR/s1/snapshots/{} --data-dir DIR/s1 \
+        "litek8s restore cluster --snapshot DIR/s1/snapshots/{} --data-dir DIR/s1 \
          --passphrase-file DIR/s1/secrets-encryption/snapshot-passphrase",
         newest.context("no such snapshot")?
     ))
@@ -196,9 +197,9 @@ async fn a_server_is_restored_and_reset_in_place_as_its_errors_advise() -> Resul
     server.terminate()?;
     std::fs::write(machines.path("s1/secrets-encryption/keys.json"), "damaged")?;
     let restore = restore_command(machines, "before-upgrade")?;
-    ensure!(refusal(&restore)?.contains("--replace"));
+    ensure!(refusal(&restore)?.contains("add --yes"));
     ensure!(machines.run_unread(1, &restore)? == Some(1));
-    ensure!(machines.run_unread(1, &format!("{restore} --replace"))? == Some(0));
+    ensure!(machines.run_unread(1, &format!("{restore} --yes"))? == Some(0));
     let server = machines.server(1, node)?;
     ensure!(machines.kubectl(1, "get secrets -o name")?.trim() == "secret/before");
     ensure!(

@@ -168,7 +168,7 @@ async fn a_server_steps_back_by_the_snapshot_of_its_upgrade() -> Result<()> {
     };
     run(&release, "a")?;
     ensure!(run("litek8s", "b")? == "a b");
-    machines.run(1, &format!("{} --replace", restore_command(machines, "before-upgrade")?))?;
+    machines.run(1, &format!("{} --yes", restore_command(machines, "before-upgrade")?))?;
     ensure!(run(&release, "c")? == "a c");
     ensure!(run("litek8s", "d")? == "a c d");
     ensure!(machines.path("s1/snapshots").read_dir()?.count() == 2, "each upgrade has its snapshot");

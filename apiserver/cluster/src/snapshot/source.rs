@@ -131,8 +131,7 @@ fn clear(directory: &Path, replace: bool) -> anyhow::Result<()> {
     }
     ensure!(
         !has_server(directory),
-        "{} already contains a server's data. Add --replace to move that data aside; volumes are \
-         kept, and the cluster's objects go back to the time of the snapshot",
+        "nothing was changed: {} contains a server's data, which the plan did not include. Run this again",
         directory.display()
     );
     reset::begin(directory)

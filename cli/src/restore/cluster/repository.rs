@@ -18,7 +18,7 @@ use crate::repository::catalog::{Catalog, Choice, describe, moment};
 /// How much older than its backup a snapshot can be: the leader may need an hour to send it to a node.
 const MAX_UPLOAD_TIME: SignedDuration = SignedDuration::from_hours(2);
 
-pub(crate) struct Backups {
+pub(super) struct Backups {
     restic: Restic,
     pub(super) catalog: Catalog,
     /// Kills restic when the command is interrupted.
@@ -26,7 +26,7 @@ pub(crate) struct Backups {
 }
 
 /// restic needs a directory's absolute path.
-pub(crate) fn absolute(location: &str) -> Result<String> {
+pub(super) fn absolute(location: &str) -> Result<String> {
     if location.contains(':') {
         return Ok(location.to_owned());
     }
@@ -35,7 +35,7 @@ pub(crate) fn absolute(location: &str) -> Result<String> {
 
 impl Backups {
     /// With a `cluster`, the backups of other clusters are taken only by their ID.
-    pub(crate) async fn open(repository: Repository, cluster: Option<String>) -> Result<Self> {
+    pub(super) async fn open(repository: Repository, cluster: Option<String>) -> Result<Self> {
         let cancel = CancellationToken::new();
         let restic = Restic::new(repository)?.with_cancel(cancel.clone());
         let (guard, listing) = (cancel.drop_guard(), restic.clone());
@@ -43,12 +43,12 @@ impl Backups {
         Ok(Self { restic, catalog: Catalog::new(snapshots, cluster), _cancel: guard })
     }
 
-    pub(crate) fn choose(&self, choice: &Choice) -> Result<&Snapshot> {
+    pub(super) fn choose(&self, choice: &Choice) -> Result<&Snapshot> {
         choose(&self.catalog, choice)
     }
 
     /// The encrypted snapshot, in a file that is removed when the result is dropped.
-    pub(crate) async fn download(&self, backup: &Snapshot) -> Result<NamedTempFile> {
+    pub(super) async fn download(&self, backup: &Snapshot) -> Result<NamedTempFile> {
         errln!("reading the {}", describe(backup));
         let file = tempfile::Builder::new().prefix("litek8s-snapshot-").tempfile();
         let file =
@@ -73,7 +73,7 @@ impl Backups {
     }
 
     /// Why `backup`, whose content is `source`, may not be the state that the owner wants.
-    pub(crate) fn warnings(&self, backup: &Snapshot, source: &Source) -> Vec<String> {
+    pub(super) fn warnings(&self, backup: &Snapshot, source: &Source) -> Vec<String> {
         let mut warnings = newer_backups(&self.catalog, backup);
         if let Some(taken) = source.time().filter(|taken| *taken + MAX_UPLOAD_TIME < moment(backup)) {
             warnings.push(format!(

@@ -16,8 +16,8 @@ const CASES: &str = include_str!("commands.txt");
 const COMMANDS: &str = "tree, query up, policy explain a b 80, vip explain, vip doctor, vip drain a --dry-run, vip diff a, \
     server list, server remove a, token list, token create, token delete abcdef, token rotate, certificate check, \
     certificate rotate, certificate revoke a, certificate rotate-ca, secrets-encrypt status, \
-    secrets-encrypt rotate, volume list, volume restore a, volume import /a --node a --claim a, volume move a --to a, \
-    volume rebind a, backup run, backup list, backup check, backup restore a, \
+    secrets-encrypt rotate, volume list, volume import /a --node a --claim a, volume move a --to a, \
+    volume rebind a, backup run, backup list, backup check, \
     restore list, restore claim a, restore claim --missing, restore files a b, restore discard a, \
     notify status, notify test, notify add ntfy, notify remove a, notify silence node/a, notify unsilence node/a, \
     peer list, peer add a, peer remove a, kubeconfig list, kubeconfig create a -A, kubeconfig revoke a";

@@ -7,6 +7,7 @@ use litek8s_compat::{Cluster, eventually};
 use litek8s_lab::{Layout, Role, Runtime};
 use serde_json::{Value, json};
 
+use super::newest_copy::restore;
 use super::{NODE, on_node};
 
 /// It takes longer to stop than the shortest grace period.
@@ -77,12 +78,14 @@ fn an_export_is_bound_again(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_deleted_claim_is_restored(cluster: &Cluster) -> Result<()> {
-    let refusal = volume(cluster, "restore default/data").err().context("a bound volume was restored")?;
-    ensure!(refusal.to_string().contains("is bound"), "{refusal}");
+    let refusal = restore(cluster, "litek8s restore claim default/data")
+        .err()
+        .context("a bound volume was restored")?;
+    ensure!(refusal.to_string().contains("has no such restore point"), "{refusal}");
     // A restored volume is retained.
     for listed in ["Deleted Trash", "Released Present"] {
         delete_claim(cluster, listed)?;
-        volume(cluster, "restore default/data")?;
+        restore(cluster, "litek8s restore claim default/data")?;
         await_listed(cluster, "Available Present")?;
         apply_claim(cluster)?;
         start_pod(cluster)?;

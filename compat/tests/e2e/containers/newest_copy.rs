@@ -54,7 +54,7 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
 fn save_server(cluster: &Cluster) -> Result<()> {
     let data = cluster.lab.data_dir(&Member::Server).display().to_string();
     let server = cluster.kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"])?;
-    snapshot(cluster, &["save", "--server", &server, "--token-file", &format!("{data}/server-token")])
+    save_snapshot(cluster, &server, &data)
 }
 
 /// Leaves the server stopped.
@@ -62,7 +62,7 @@ fn restore_server(cluster: &Cluster) -> Result<()> {
     let data = cluster.lab.data_dir(&Member::Server).display().to_string();
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
     std::fs::rename(&data, format!("{data}.lost"))?;
-    snapshot(cluster, &["restore", "--data-dir", &data, "--node-name", "server"])
+    restore_snapshot(cluster, &data)
 }
 
 /// Runs `steps` while no Node has a generation, as between a server's restore and the agents' next writes.
@@ -176,6 +176,8 @@ mod long {
         cluster.passed()
     }
 
+    const RESTORE: &str = "litek8s restore claim default/data-db-0";
+
     #[tokio::test]
     async fn a_restore_chooses_no_copy_while_a_node_is_silent() -> Result<()> {
         let cluster = Cluster::with_pods("restoreoff", 2, Runtime::Auto, &["busybox"]).await?;
@@ -184,9 +186,10 @@ mod long {
         await_listed(&cluster, "Deleted Trash")?;
         cluster.lab.power_off(&Member::Node(2)).await?;
 
-        let refusal = volume(&cluster, "restore default/data-db-0").err().context("it has chosen")?;
-        ensure!(refusal.to_string().contains("may be on node-2"), "{refusal}");
-        volume(&cluster, "restore default/data-db-0 --node node-1")?;
+        let refusal = restore(&cluster, RESTORE).err().context("it has chosen")?.to_string();
+        ensure!(refusal.contains("node-2 does not answer, and may have newer data"), "{refusal}");
+        let (_, point) = refusal.trim().rsplit_once("--point ").context("no restore point is named")?;
+        restore(&cluster, &format!("{RESTORE} --point {point}"))?;
         apply(&cluster, "db")?;
         await_rows(&cluster, "db", "precious")?;
         cluster.passed()
@@ -197,15 +200,13 @@ mod long {
         let cluster = Cluster::with_pods("restoretwin", 1, Runtime::Auto, &["busybox"]).await?;
         start(&cluster, "db", "precious")?;
         let path = cluster.kubectl.ok(&["get", "pv", "-o", "jsonpath={.items[0].spec.local.path}"])?;
-        // What `backup restore` leaves when it is interrupted after unpacking.
+        // What `restore claim` leaves when it is interrupted after unpacking.
         on_node(&cluster, &format!("mkdir {path}_restored-617fdead-0"))?;
         cluster.kubectl.ok(&["delete", "statefulset/db", "pvc/data-db-0", "--timeout=90s"])?;
         await_listed(&cluster, "Deleted Trash")?;
 
-        let refusal = volume(&cluster, "restore default/data-db-0").err().context("it has chosen")?;
-        let choice = format!("{path} --node node-1");
-        ensure!(refusal.to_string().contains(&format!("{choice} (in the trash)")), "{refusal}");
-        volume(&cluster, &format!("restore {choice}"))?;
+        let plan = restore(&cluster, RESTORE)?;
+        ensure!(plan.contains("will be restored from the copy in the trash"), "{plan}");
         apply(&cluster, "db")?;
         await_rows(&cluster, "db", "precious")?;
         cluster.passed()
@@ -301,19 +302,28 @@ fn await_rows(cluster: &Cluster, app: &str, rows: &str) -> Result<()> {
     cluster.pod(&format!("{app}-0")).await_output("cat /data/rows", rows)
 }
 
-pub(crate) fn snapshot(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
+/// Saves a snapshot of the `server` whose data directory is `data`.
+pub(crate) fn save_snapshot(cluster: &Cluster, server: &str, data: &str) -> Result<()> {
+    let token = format!("{data}/server-token");
+    with_snapshot(cluster, &["server", "snapshot", "save", "--server", server, "--token-file", &token])
+}
+
+/// Restores that snapshot into `data`.
+pub(crate) fn restore_snapshot(cluster: &Cluster, data: &str) -> Result<()> {
+    with_snapshot(
+        cluster,
+        &["restore", "cluster", "--data-dir", data, "--node-name", "server", "--yes", "--snapshot"],
+    )
+}
+
+/// Runs a command whose `arguments` are followed by the snapshot's file.
+fn with_snapshot(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
     let [file, passphrase] =
         ["snapshot", "passphrase"].map(|name| cluster.lab.data_dir(&Member::Server).with_extension(name));
     std::fs::write(&passphrase, "a long passphrase")?;
     std::fs::set_permissions(&passphrase, PermissionsExt::from_mode(0o600))?;
     let mut command = Command::new(cluster.program());
-    let output = command
-        .args(["server", "snapshot"])
-        .args(arguments)
-        .arg(file)
-        .arg("--passphrase-file")
-        .arg(passphrase)
-        .output()?;
+    let output = command.args(arguments).arg(file).arg("--passphrase-file").arg(passphrase).output()?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
@@ -357,10 +367,11 @@ pub(crate) fn follow(cluster: &Cluster, fix: &str) -> Result<()> {
     Ok(())
 }
 
-fn restore(cluster: &Cluster, line: &str) -> Result<String> {
+/// Runs a line that begins with `litek8s restore`, and agrees to its plan.
+pub(crate) fn restore(cluster: &Cluster, line: &str) -> Result<String> {
     let mut command = Command::new(cluster.program());
     command.args(line.split(' ').skip(1)).arg("--yes").env("KUBECONFIG", cluster.lab.kubeconfig());
     let output = command.output()?;
-    ensure!(output.status.success(), "{output:?}");
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -107,12 +107,11 @@ async fn a_node_that_was_off_returns_and_snapshots_from_before_and_after_restore
     let machines = &Machines::new("lostrestore", 3).await?;
     let mut server = machines.server(1, "")?;
     fs::write(machines.path("passphrase"), "correct horse battery")?;
-    let snapshot = |line: String| {
-        machines.run(1, &format!("litek8s server snapshot {line} --passphrase-file DIR/passphrase"))
-    };
+    let with_passphrase =
+        |line: String| machines.run(1, &format!("litek8s {line} --passphrase-file DIR/passphrase"));
     let save = |name: &str| {
         machines.kubectl(1, &format!("create secret generic {name}"))?;
-        snapshot(format!("save DIR/{name} {}", join()))?;
+        with_passphrase(format!("server snapshot save DIR/{name} {}", join()))?;
         Credentials::copy(
             &machines.cluster,
             &machines.path("s1"),
@@ -136,7 +135,9 @@ async fn a_node_that_was_off_returns_and_snapshots_from_before_and_after_restore
 
     for (name, valid, invalid) in [("after", &after, &before), ("before", &before, &after)] {
         server.terminate()?;
-        snapshot(format!("restore DIR/{name} --data-dir DIR/s1 --node-name s1 --replace"))?;
+        with_passphrase(format!(
+            "restore cluster --snapshot DIR/{name} --data-dir DIR/s1 --node-name s1 --yes"
+        ))?;
         server = machines.server(1, "")?;
         eventually("the Secret", || machines.kubectl(1, &format!("get secret {name}")))?;
         for flags in [SIGNED, "--token $(cat service-account-token)"] {

@@ -204,21 +204,17 @@ fn a_server_is_restored_from_a_releases_repository() -> Result<()> {
     for archive in archives {
         let directory = tempfile::tempdir()?;
         ensure!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&directory).status()?.success());
-        for (restored, line) in [
-            ("first", "backup restore-server --password-file password"),
-            ("second", "restore cluster --credential RESTIC_PASSWORD=password --yes"),
-        ] {
-            let mut command = Command::new(litek8s_compat::litek8s()?);
-            command.args(line.split(' ')).args(["--repository", "repository", "--node-name", "server"]);
-            // Up to 0.4.0, the password could encrypt the snapshot too.
-            if directory.path().join("passphrase").exists() {
-                command.args(["--passphrase-file", "passphrase"]);
-            }
-            let output = command.args(["--data-dir", restored]).current_dir(&directory).output()?;
-            ensure!(output.status.success(), "{output:?}");
-            let token = fs::read_to_string(directory.path().join(restored).join("server-token"))?;
-            ensure!(token.starts_with("placeholder"), "the restored server has another token");
+        let line = "restore cluster --repository repository --credential RESTIC_PASSWORD=password --yes";
+        let mut command = Command::new(litek8s_compat::litek8s()?);
+        command.args(line.split(' ')).args(["--node-name", "server", "--data-dir", "restored"]);
+        // Up to 0.4.0, the password could encrypt the snapshot too.
+        if directory.path().join("passphrase").exists() {
+            command.args(["--passphrase-file", "passphrase"]);
         }
+        let output = command.current_dir(&directory).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        let token = fs::read_to_string(directory.path().join("restored/server-token"))?;
+        ensure!(token.starts_with("placeholder"), "the restored server has another token");
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{CLUSTER_PAGE, FOLDER, Owner, SECOND, block, block_of};
 use crate::containers::{NODE, on_node};
 
-const TO_SECOND: &str = "litek8s backup restore log data --node node-2 --evict";
+const TO_SECOND: &str = "litek8s restore claim log data --node node-2 --yes";
 
 #[tokio::test]
 async fn any_backup_reaches_a_bound_a_deleted_and_a_stranded_claim() -> Result<()> {
@@ -27,16 +27,18 @@ async fn any_backup_reaches_a_bound_a_deleted_and_a_stranded_claim() -> Result<(
     ensure!(owner.run("cat files/litek8s/claims/default/data/rows")? == "later");
 
     owner.refused("litek8s backup run typo", "there is no PVC default/typo")?;
-    owner.refused("litek8s backup restore typo", "has no backup")?;
-    owner.refused("litek8s backup restore data", "pass --evict")?;
-    owner.refused("litek8s backup restore data --node node-2 --evict", "also needs default/log")?;
-    ensure!(owner.run("litek8s backup restore --missing")?.contains("no PVC is missing"));
+    owner.refused("litek8s restore claim typo", "has no backup")?;
+    owner.refused("litek8s restore claim data", "add --yes")?;
+    owner.refused("litek8s restore claim data --node node-2 --yes", "also needs default/log")?;
+    ensure!(owner.run("litek8s restore claim --missing")?.contains("no PVC is missing"));
     ensure!(
-        owner.run("litek8s backup restore data --into copy")?.contains("reserved for the PVC default/copy")
+        owner
+            .run("litek8s restore claim data --into copy --yes")?
+            .contains("reserved for the PVC default/copy")
     );
     owner.await_rows("today today")?;
 
-    let printed = owner.run("litek8s backup restore default/data --evict")?;
+    let printed = owner.run("litek8s restore claim default/data --yes")?;
     ensure!(printed.contains("default/log shared a pod"));
     owner.await_rows("later today")?;
     owner.follow(&printed)?;
@@ -44,14 +46,14 @@ async fn any_backup_reaches_a_bound_a_deleted_and_a_stranded_claim() -> Result<(
 
     let backups: Value = serde_json::from_str(&owner.run("litek8s backup list data -o json 2>/dev/null")?)?;
     owner.run("kubectl delete statefulset/db pvc/data pvc/log --timeout=2m")?;
-    owner.refused("litek8s backup restore data log", "still has data")?;
-    owner.run(&format!("litek8s backup restore data log --backup {}", backups[0]["id"]))?;
+    owner.refused("litek8s restore claim data log", "The PVC gets that directory itself")?;
+    owner.run(&format!("litek8s restore claim data log --point {} --yes", backups[0]["id"]))?;
     owner.apply()?;
     owner.await_rows("saved saved")?;
 
     owner.cluster.lab.power_off(&NODE).await?;
     owner.run("kubectl delete node node-1")?;
-    owner.refused("litek8s backup restore data log --evict", "another --node")?;
+    owner.refused("litek8s restore claim data log --yes", "another --node")?;
     owner.run(TO_SECOND)?;
     owner.run("kubectl wait pod/db-0 --for=jsonpath={.spec.nodeName}=node-2 --timeout=3m")?;
     owner.await_rows("later later")?;
@@ -70,7 +72,7 @@ async fn a_restore_that_fails_changes_nothing_and_can_be_repeated() -> Result<()
     let uid = cluster.pod("db-0").get("{.metadata.uid}")?;
 
     on_node(cluster, "mkdir /run/small && mount -t tmpfs -o size=1m small /run/small")?;
-    owner.refused("litek8s backup restore data --folder /run/small --evict", "is too full")?;
+    owner.refused("litek8s restore claim data --folder /run/small --yes", "is too full")?;
 
     // The pack with the table. `log` is unpacked first, and must stay as it is too.
     let pack =
@@ -152,7 +154,7 @@ async fn the_cluster_returns_on_empty_machines_and_keeps_what_has_survived() -> 
     owner.run("kubectl delete node node-2")?;
     owner.refused(missing, "kubectl edit backupconfig")?;
     owner.run(r#"kubectl patch backupconfig default --type=merge -p '{"spec": {"node": "node-1"}}'"#)?;
-    owner.run("litek8s backup restore --missing --from node-2 --node node-1")?;
+    owner.run("litek8s restore claim --missing --from node-2 --node node-1 --yes")?;
     owner.run("kubectl wait pod/db-0 --for=jsonpath={.spec.nodeName}=node-1 --timeout=3m")?;
     owner.await_rows("today today")?;
     owner.cluster.passed()

@@ -12,7 +12,7 @@ use super::episode::Episodes;
 use super::model::{Fault, NODE_3, app_of};
 use super::schedule::{Schedule, Step};
 use crate::containers::local_path::volume;
-use crate::containers::newest_copy::{advice, follow, snapshot};
+use crate::containers::newest_copy::{advice, follow, restore_snapshot, save_snapshot};
 use crate::failures::{CLOUD, NODE_1, NODE_2};
 
 /// The faults begin during the move. Wherever they leave it, its command is killed, and run again.
@@ -52,7 +52,7 @@ pub(super) async fn restore_server(episodes: &mut Episodes<'_, '_>, schedule: &m
     let cluster = episodes.cluster;
     let data = cluster.lab.data_dir(&CLOUD).display().to_string();
     let server = cluster.kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"])?;
-    snapshot(cluster, &["save", "--server", &server, "--token-file", &format!("{data}/server-token")])?;
+    save_snapshot(cluster, &server, &data)?;
 
     let arguments = any_move(episodes, schedule)?;
     within(SETTLE_TIMEOUT, "the move", || volume(cluster, &arguments))?;
@@ -62,7 +62,7 @@ pub(super) async fn restore_server(episodes: &mut Episodes<'_, '_>, schedule: &m
     }
 
     episodes.take(&Step::Begin(Fault::ServerDown(CLOUD))).await?;
-    snapshot(cluster, &["restore", "--replace", "--data-dir", &data, "--node-name", "server"])?;
+    restore_snapshot(cluster, &data)?;
     std::fs::remove_file(cluster.lab.data_dir(&CLOUD).with_extension("snapshot"))?;
     episodes.take(&Step::End(Fault::ServerDown(CLOUD))).await?;
     follow(cluster, &advice(cluster, "NewerCopy")?)?;

@@ -69,7 +69,7 @@ async fn the_commands_for_backups_end_their_findings() -> Result<()> {
     ensure!(run[0]["claim"] == "default/data" && run[0]["backup"]["snapshot"].is_string(), "{run}");
     owner.refused("litek8s backup list typo", "there is no PVC default/typo")?;
     owner.write("today")?;
-    owner.run("litek8s backup restore data log --evict --dry-run")?;
+    owner.run("litek8s restore claim data log --dry-run")?;
     owner.await_rows("today today")?;
 
     owner.run(r#"kubectl patch backupconfig default --type=merge -p '{"spec":{"suspend":true}}'"#)?;

@@ -39,7 +39,7 @@ async fn the_trash_older_copies_and_backups_are_one_list() -> Result<()> {
     owner.run("kubectl delete statefulset/db pvc/data pvc/log --timeout=2m; kubectl wait pv --all --for=delete --timeout=2m")?;
     owner.apply()?;
     owner.cluster.pod("db-0").await_ready()?;
-    owner.refused("litek8s backup restore data log --evict", "the copy in the trash")?;
+    owner.refused("litek8s restore claim data log", "restored from the copy in the trash")?;
     ensure!(owner.run_example("litek8s restore list")?.contains("copy in the trash"));
     let backup = owner.point("data", "backup")?;
     let plan = owner.run(&format!("litek8s restore claim data --point {backup} --dry-run"))?;
