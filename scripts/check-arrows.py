@@ -15,9 +15,9 @@ ARROWS = {
     "bgp": "",
     "cel": "machinery reconcile",
     "checker": "",
-    "cli": "client cluster command crds daemon plan podspec protocol restic",
+    "cli": "client cluster command crds daemon monitoring plan podspec promql protocol restic",
     "client": "codec daemon protocol reconcile",
-    "cluster": "client command daemon machinery protocol raft store",
+    "cluster": "client daemon machinery protocol raft store",
     "cluster-file": "cli client codec command crds daemon doctor podspec",
     "codec": "",
     "command": "client daemon",
@@ -45,7 +45,7 @@ ARROWS = {
     "manifests": "client daemon machinery",
     "migrate": "apiserver attachments client codec command crds daemon dns doctor install kubelet manifests "
     "protocol runtime",
-    "monitoring": "client command daemon promql",
+    "monitoring": "daemon promql",
     "nft": "",
     "node-agent": "attachments bgp client command crds daemon dns firewall kernel kubelet liveness nft plan "
     "podspec policy protocol proxy reconcile tunnel",

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 pub(crate) use bindings::prune_bindings;
 pub use litek8s_cluster::protocol::{CA_PATH, SERVER_TOKEN_USER};
 pub(crate) use throttle::throttled;
-pub use tokens::{Permanent, TokenCommand, open as open_token};
+pub use tokens::open as open_token;
 
 use crate::api::Api;
 use crate::audit::Source;

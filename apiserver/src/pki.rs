@@ -15,7 +15,6 @@ mod serve;
 pub(crate) use follow::{follow, update, use_keys};
 pub(crate) use keys::distribute_keys;
 pub(crate) use litek8s_cluster::certificates::CERTIFICATES;
-pub use litek8s_cluster::certificates::CertificateCommand;
 pub(crate) use renewal::renew_authorities;
 pub(crate) use report::member_certificates;
 pub(crate) use serve::serve;

@@ -13,7 +13,6 @@ mod serve;
 mod stages;
 
 pub(crate) use litek8s_cluster::revocation::PATH;
-pub use litek8s_cluster::revocation::RevokeMachine;
 pub(crate) use progress::store_receipts;
 pub(crate) use serve::serve;
 pub(crate) use stages::run;

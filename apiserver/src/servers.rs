@@ -32,7 +32,7 @@ pub(crate) use converge::converge;
 pub use litek8s_cluster::live::Live;
 pub use litek8s_cluster::protocol::SERVERS_PATH;
 pub use litek8s_cluster::shared::Shared;
-pub use litek8s_cluster::{command, encryption, recover, reset, snapshot, witness};
+pub use litek8s_cluster::{encryption, recover, reset, snapshot, witness};
 pub(crate) use live::{hand_over, keep, leave};
 pub(crate) use moving::follow_address;
 pub(crate) use publish::publish;

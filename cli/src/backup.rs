@@ -5,20 +5,19 @@ mod init;
 mod list;
 mod run;
 
-use std::path::PathBuf;
-
 use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
+use crate::claim_args::ClaimArgs;
 use crate::repository::jobs::{self, Jobs};
 
 /// The arguments of `litek8s backup`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
-    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    args: ClaimArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -62,12 +61,12 @@ impl Command {
     }
 
     async fn dispatch(self, running: &jobs::Running) -> Result<()> {
-        let client = crate::connect(self.kubeconfig.as_deref());
+        let client = self.args.connect();
         let jobs = |client: Client| Jobs::new(client, running.clone());
         match self.action {
             Action::Init(init) => init.run(&client.await?, running).await,
             Action::Run(run) => run.run(&client.await?).await,
-            Action::List(list) => list.run(&jobs(client.await?).await?).await,
+            Action::List(list) => list.run(&jobs(client.await?).await?, self.args.namespace()).await,
             Action::Check { read_data } => check::check(&jobs(client.await?).await?, read_data).await,
         }
     }

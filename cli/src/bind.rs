@@ -1,9 +1,9 @@
-//! `litek8s restore claim` and `litek8s volume import`: both reserve a directory for a claim's name.
+//! Names claims, and reserves a directory for a claim's name, for `litek8s restore claim` and `litek8s volume import`.
 //!
-//! They create no claim. Most of a claim's fields are immutable, so one made here would conflict with the application's
+//! It creates no claim. Most of a claim's fields are immutable, so one made here would conflict with the application's
 //! manifest or chart.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -12,31 +12,17 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_command::is_name;
-use litek8s_daemon::{errln, outln};
+use litek8s_daemon::outln;
 use litek8s_protocol::local_path;
 use litek8s_protocol::local_path::inventory::GENERATION;
 use serde_json::{Value, json};
 
-use crate::agent;
 use crate::generations::Generations;
 use crate::inventory::{self, Data, Volume};
 
-const K3S_DIRECTORY: &str = "/var/lib/rancher/k3s";
 /// How often, and how far apart, a node is asked whether it has taken a directory out of the trash.
 const ATTEMPTS: u32 = 150;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Import {
-    /// The absolute path of the directory on its node
-    directory: PathBuf,
-    /// The node that has the directory
-    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
-    node: String,
-    /// The PVC to bind the directory to
-    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
-    claim: Claim,
-}
 
 #[derive(Debug, Clone)]
 pub(crate) struct Claim {
@@ -47,39 +33,6 @@ pub(crate) struct Claim {
 impl std::fmt::Display for Claim {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
-
-impl Import {
-    pub(crate) async fn run(self, client: &Client) -> Result<()> {
-        let Self { directory, node, claim } = self;
-        check_path(&directory)?;
-        let claim = claim.resolve(client).await?;
-        let all = inventory::read(client, UNMEASURED_PATH).await?;
-        if let Some(other) =
-            all.iter().filter(|volume| volume.node == node).find(|volume| volume.overlaps(&directory))
-        {
-            bail!(
-                "{directory:?} contains files of the volume {}: find it with `litek8s restore list`, and use \
-                 `litek8s restore claim`",
-                other.name
-            );
-        }
-        claim.check_free(client, &all, None, (&node, &directory)).await?;
-        self::node(client, &node).await?;
-        match agent::stat(client, &node, &directory.to_string_lossy(), false).await {
-            Ok(Some(found)) => ensure!(found.is_directory, "{node} has no directory {directory:?}"),
-            Ok(None) => errln!("warning: the agent of {node} is too old to check the directory"),
-            Err(error) => errln!("warning: {error:#}; importing it unchecked"),
-        }
-        claim.announce(
-            &create(client, json!({"generateName": local_path::IMPORTED_PREFIX}), &node, &directory, &claim)
-                .await?,
-        );
-        if directory.starts_with(K3S_DIRECTORY) {
-            errln!("warning: k3s' uninstall script deletes {K3S_DIRECTORY}, and this volume with it");
-        }
-        Ok(())
     }
 }
 

@@ -8,13 +8,12 @@ mod remove;
 mod services;
 mod vips;
 
-use std::path::PathBuf;
-
 use anyhow::Context;
 use futures::future::BoxFuture;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::transport;
+use litek8s_command::ClientArgs;
 use litek8s_command::output::{Format, Output, columns};
 use litek8s_crds::MeshPeer;
 use tokio_util::sync::CancellationToken;
@@ -22,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 /// The arguments of `litek8s peer`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
-    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -48,7 +47,7 @@ impl Command {
     /// When a request fails, the peer is refused, its relay does not confirm in time, or after `shutdown`.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let config = litek8s_command::config(self.kubeconfig.as_deref()).await?;
+            let config = self.client.config().await?;
             let server =
                 config.cluster_url.host().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
             let client = transport::command_client(config)?;

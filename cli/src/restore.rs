@@ -20,8 +20,6 @@ mod sources;
 mod target;
 mod when;
 
-use std::path::PathBuf;
-
 use anyhow::{Context, Result};
 use futures::future::BoxFuture;
 use kube::Client;
@@ -30,14 +28,15 @@ use litek8s_protocol::backup::files::Paths;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
+use crate::claim_args::ClaimArgs;
 use crate::repository::jobs::Running;
 use sources::Sources;
 
 /// The arguments of `litek8s restore`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
-    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    args: ClaimArgs,
     #[command(subcommand)]
     action: Option<Action>,
 }
@@ -86,10 +85,10 @@ impl Command {
     }
 
     async fn dispatch(self, running: Running) -> Result<()> {
-        let client = crate::connect(self.kubeconfig.as_deref());
+        let client = self.args.connect();
         match self.action.unwrap_or_else(|| Action::List(list::List::default())) {
-            Action::List(list) => list.run(&client.await?, running).await,
-            Action::Claim(claims) => claims.run(&client.await?, running).await,
+            Action::List(list) => list.run(&client.await?, self.args.namespace(), running).await,
+            Action::Claim(claims) => claims.run(&client.await?, self.args.namespace(), running).await,
             Action::Files(files) => files.run(&Sources::read(&client.await?, running).await?).await,
             Action::Namespace(namespace) => namespace.run(&client.await?, running).await,
             #[cfg(target_os = "linux")]

@@ -10,11 +10,9 @@ mod list;
 mod record;
 mod revoke;
 
-use std::path::PathBuf;
-
 use futures::future::BoxFuture;
 use litek8s_client::transport;
-use litek8s_command::KUBECONFIG_HELP;
+use litek8s_command::ClientArgs;
 use litek8s_command::output::Output;
 
 /// The subcommands of `litek8s kubeconfig` that concern other people.
@@ -39,11 +37,8 @@ pub enum Command {
 /// The administrator's way to the cluster.
 #[derive(Debug, clap::Args)]
 pub struct Cluster {
-    #[arg(long, value_name = "FILE", help = KUBECONFIG_HELP)]
-    kubeconfig: Option<PathBuf>,
-    /// The kubeconfig context to use; the current context by default
-    #[arg(long, value_name = "NAME")]
-    context: Option<String>,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
 impl Command {
@@ -62,8 +57,7 @@ impl Command {
 
 impl Cluster {
     async fn connect(&self) -> anyhow::Result<(kube::Client, kube::Config)> {
-        let context = self.context.as_deref().filter(|name| !name.is_empty());
-        let (_, mut config) = litek8s_command::named_config(self.kubeconfig.as_deref(), context).await?;
+        let mut config = self.client.config().await?;
         // The library would repeat a request to a cluster without a quorum for many minutes.
         config.default_retry = false;
         Ok((transport::command_client(config.clone())?, config))

@@ -1,6 +1,5 @@
 //! `litek8s doctor`: its flags, its output and its exit status.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::inspect::{print_wrapped, request};
@@ -8,6 +7,7 @@ use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
 use litek8s_command::output::{Format, Output};
+use litek8s_command::{AllNamespaces, ClientArgs};
 
 use crate::progress::Progress;
 use crate::{Area, Finding, Mode, Report, Severity, chain, examine, local};
@@ -20,15 +20,18 @@ const READY_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Options {
     /// Check only this target and what it depends on: KIND/NAME, such as deploy/web, or the URL of
     /// an Ingress or a Service
-    #[arg(conflicts_with = "local")]
+    #[arg(conflicts_with_all = ["local", "all_namespaces"])]
     pub target: Option<String>,
     /// The target's namespace; the context's namespace by default. Without a target, only this
     /// namespace is checked
     #[arg(long, short, value_name = "NAME", conflicts_with = "local")]
     pub namespace: Option<String>,
-    /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
-    pub kubeconfig: Option<PathBuf>,
+    /// The flag `-A`.
+    #[command(flatten)]
+    pub all_namespaces: AllNamespaces,
+    /// Which cluster to ask.
+    #[command(flatten)]
+    pub client: ClientArgs,
     /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
     pub agent_namespace: Option<String>,
@@ -40,7 +43,7 @@ pub struct Options {
     pub connect: bool,
     /// Ask only the agent on this machine. This also happens when there is no kubeconfig or no
     /// server is reachable
-    #[arg(long, conflicts_with_all = ["kubeconfig", "agent_namespace", "connect"])]
+    #[arg(long, conflicts_with_all = ["kubeconfig", "context", "agent_namespace", "connect"])]
     pub local: bool,
     /// Exit with code 1 on warnings too, such as a workload whose pods are not running
     #[arg(long)]
@@ -82,8 +85,7 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         return Ok(of_agent(local::ask().await));
     }
     let is_narrow = options.target.is_some() || options.namespace.is_some();
-    let names_cluster = options.kubeconfig.is_some() || litek8s_command::Overrides::get().context.is_some();
-    let client = match crate::inspect::client(options.kubeconfig.clone()).await {
+    let client = match crate::inspect::client(&options.client, options.namespace.as_deref()).await {
         Ok(client) => client,
         Err(error) if is_narrow => return Err(error),
         Err(error) if error.is::<litek8s_command::Expired>() => {
@@ -97,7 +99,7 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
             ));
             return Ok(report.finish());
         }
-        Err(error) if names_cluster => return Err(error),
+        Err(error) if options.client.names_cluster() => return Err(error),
         Err(error) => match local::ask().await {
             Ok(None) => bail!("{}, and {error:#}", local::NO_AGENT),
             asked => return Ok(of_agent(asked)),

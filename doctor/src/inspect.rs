@@ -24,11 +24,10 @@ mod snapshot;
 mod tree;
 mod wrap;
 
-use std::path::PathBuf;
-
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use futures::future::BoxFuture;
+use litek8s_command::{AllNamespaces, ClientArgs};
 use litek8s_crds::names;
 use serde::Serialize;
 
@@ -52,9 +51,9 @@ pub use wrap::print_wrapped;
 /// Flags of every question.
 #[derive(Debug, Clone, Args)]
 pub struct Asking {
-    /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
-    pub kubeconfig: Option<PathBuf>,
+    /// Which cluster to ask.
+    #[command(flatten)]
+    pub client: ClientArgs,
     /// The namespace of the agents' Leases; by default all namespaces are searched
     #[arg(long, value_name = "NAME")]
     pub agent_namespace: Option<String>,
@@ -67,11 +66,15 @@ pub struct Asking {
 #[derive(Debug, Clone, Args)]
 pub struct Explain {
     /// The Service, as NAME, svc/NAME, NAMESPACE/NAME or one of its addresses; by default all Services with virtual IPs
+    #[arg(conflicts_with = "all_namespaces")]
     pub service: Option<String>,
     /// The Service's namespace; by default the context's namespace, or all namespaces if no Service
     /// is named
     #[arg(long, short, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub namespace: String,
+    /// The flag `-A`.
+    #[command(flatten)]
+    pub all_namespaces: AllNamespaces,
     /// How to ask
     #[command(flatten)]
     pub asking: Asking,
@@ -108,7 +111,7 @@ pub fn explain(options: Explain) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_explanation(options: Explain) -> anyhow::Result<()> {
-    let client = client(options.asking.kubeconfig).await?;
+    let client = client(&options.asking.client, Some(&options.namespace)).await?;
     let mut cluster =
         Snapshot::read(&client, Scope::Network, options.asking.agent_namespace.as_deref()).await;
     let mut answer = match VipSnapshot::of(&cluster).map(|snapshot| explain::explain(&snapshot)) {
@@ -186,9 +189,15 @@ async fn print_findings(options: Doctor) -> anyhow::Result<()> {
 /// Flags of `litek8s tree`.
 #[derive(Debug, Clone, Args)]
 pub struct Tree {
-    /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
-    pub kubeconfig: Option<PathBuf>,
+    /// Show only the workloads and pods of this namespace
+    #[arg(long, short, value_name = "NAME")]
+    pub namespace: Option<String>,
+    /// The flag `-A`.
+    #[command(flatten)]
+    pub all_namespaces: AllNamespaces,
+    /// Which cluster to ask.
+    #[command(flatten)]
+    pub client: ClientArgs,
     /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
     pub output: Format,
@@ -203,12 +212,12 @@ pub fn tree(options: Tree) -> BoxFuture<'static, anyhow::Result<()>> {
 }
 
 async fn print_tree(options: Tree) -> anyhow::Result<()> {
-    let client = client(options.kubeconfig).await?;
+    let asked = options.namespace.as_deref().filter(|name| !name.is_empty());
+    let client = client(&options.client, asked).await?;
     let mut snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
     // First, because the pods of one namespace would pass for all clients of a gateway.
     let network = Network::of(&snapshot);
-    let is_narrow =
-        litek8s_command::Overrides::get().namespace.is_some() || snapshot.pods.forbidden().is_some();
+    let is_narrow = asked.is_some() || snapshot.pods.forbidden().is_some();
     let namespace = client.default_namespace();
     if is_narrow {
         snapshot.relist_in(&client, namespace).await;
@@ -225,8 +234,7 @@ async fn print_tree(options: Tree) -> anyhow::Result<()> {
 }
 
 async fn read(asking: &Asking, scope: Scope) -> anyhow::Result<Snapshot> {
-    Ok(Snapshot::read(&client(asking.kubeconfig.clone()).await?, scope, asking.agent_namespace.as_deref())
-        .await)
+    Ok(Snapshot::read(&client(&asking.client, None).await?, scope, asking.agent_namespace.as_deref()).await)
 }
 
 fn read_failed(request::Failure { code, message }: request::Failure) -> anyhow::Error {

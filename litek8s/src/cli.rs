@@ -7,8 +7,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use litek8s_command::output::Output;
 use litek8s_daemon::logging::LogFormat;
 
-use crate::parse::with_output;
-use crate::{client_flags, config, help};
+use crate::{config, help};
 
 pub(crate) const DEFAULT_LOG: &str =
     "info,openraft=error,kube_client::client::tls=error,kube_client::client::builder=off";
@@ -39,17 +38,14 @@ pub(crate) struct Cli {
     pub(crate) log_format: LogFormat,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// The flag `-o` of the subcommands that got it from [`with_output`].
-    #[arg(skip)]
-    pub(crate) output: Output,
     /// What to log about the settings, once the log is set up.
     #[arg(skip)]
     pub(crate) warning: Option<String>,
 }
 
-/// The command line with what is added to many commands alike.
+/// The command line with its help.
 pub(crate) fn command() -> clap::Command {
-    help::add(client_flags::add(Cli::command()))
+    help::add(Cli::command())
 }
 
 #[derive(Debug, Subcommand)]
@@ -60,15 +56,10 @@ pub(crate) enum Command {
     /// Install, change, upgrade and rebuild a cluster over SSH, from one file that lists its machines
     Cluster(litek8s_cluster_file::Command),
     /// List, move, rebind and import the local-path volumes of all nodes
-    #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list`"))]
-    Volume(litek8s_cli::Command),
+    Volume(litek8s_cli::volume::Command),
     /// Set up, run and check backups of volumes and cluster state
-    #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list` and \
-     `--missing`"))]
     Backup(litek8s_cli::backup::Command),
     /// List restore points, and restore files, PVCs, a namespace or the whole cluster
-    #[command(arg = client_flags::namespace("The namespace of the PVCs; by default the context's namespace, or all namespaces for `list` and \
-     `--missing`"))]
     Restore(litek8s_cli::restore::Command),
     /// Get a message when something breaks: add receivers, send a test message, and silence problems
     Notify(litek8s_notify::Command),
@@ -78,36 +69,32 @@ pub(crate) enum Command {
     #[command(args = [litek8s_lb::https_check_flag(), config::flag()])]
     Lb(litek8s_lb::Options),
     /// List and remove servers, save cluster snapshots, and recover from a lost quorum
-    #[command(subcommand, mut_subcommand("list", with_output))]
-    Server(Server),
+    Server(litek8s_cli::server::Command),
     /// Show the encryption of Secrets at rest, and rotate its keys
-    #[command(subcommand, mut_subcommand("status", with_output))]
-    SecretsEncrypt(litek8s_cluster::encryption::command::SecretsEncrypt),
+    #[command(subcommand)]
+    SecretsEncrypt(litek8s_cli::secrets_encrypt::Command),
     /// Manage join tokens: create temporary tokens, and rotate the permanent ones
-    #[expect(clippy::duplicated_attributes, reason = "the same function changes two subcommands")]
-    #[command(subcommand, mut_subcommand("create", with_output), mut_subcommand("list", with_output))]
-    Token(litek8s_cluster::join_tokens::TokenCommand),
+    #[command(subcommand)]
+    Token(litek8s_cli::token::Command),
     /// Check, rotate and revoke certificates, and replace the CA
-    #[command(subcommand, mut_subcommand("check", with_output))]
-    Certificate(litek8s_cluster::certificates::CertificateCommand),
+    #[command(subcommand)]
+    Certificate(litek8s_cli::certificate::Command),
     /// Remove a lost or stolen machine, and replace the tokens and keys that it had; shows the plan
     /// first
-    RevokeMachine(litek8s_cluster::revocation::RevokeMachine),
+    RevokeMachine(litek8s_cli::revoke_machine::Command),
     /// Run a disposable multi-node cluster on this machine, and simulate failures in it
     Dev(litek8s_dev::Options),
     /// Inspect virtual IPs: which node holds each one, and why
     #[command(subcommand)]
-    #[cfg_attr(target_os = "linux", command(mut_subcommand("diff", with_output)))]
     Vip(Vip),
     /// Inspect network policies: whether a connection is allowed, and why
     #[command(subcommand)]
     Policy(Policy),
     /// Query the metrics of servers, nodes and pods with PromQL, as a table or a plot
-    Query(litek8s_monitoring::QueryCommand),
+    Query(litek8s_cli::query::Command),
     /// Check servers, nodes, pods, the mesh, Services, DNS and VIPs, and show the cause and the fix of each problem
     Doctor(litek8s_doctor::Options),
     /// Show the nodes, the connections between them, and the workloads with their pods
-    #[command(arg = client_flags::namespace("Show only the workloads and pods of this namespace"))]
     Tree(litek8s_doctor::inspect::Tree),
     /// Open a live, read-only view of the cluster in the browser
     Ui(litek8s_web::Options),
@@ -149,34 +136,6 @@ impl Command {
         }
         false
     }
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Server {
-    /// List the API servers, with their role and whether they are alive
-    List(litek8s_cluster::command::List),
-    /// Remove a server from the cluster, whether or not it is running
-    Remove(litek8s_cluster::command::Remove),
-    /// Make a surviving server a new one-server cluster after the quorum is permanently lost; first
-    /// shows what may be lost
-    #[cfg(target_os = "linux")]
-    Recover(litek8s_cluster::recover::Recover),
-    /// Move a stopped server's data aside, so that it can join a cluster or start a new one. The
-    /// node's volumes are kept
-    #[cfg(target_os = "linux")]
-    Reset(litek8s_cluster::reset::Reset),
-    /// Save and verify cluster snapshots: encrypted files with the cluster's objects and keys, but
-    /// no volumes
-    #[command(subcommand, mut_subcommand("verify", with_output))]
-    Snapshot(Snapshot),
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Snapshot {
-    /// Save all of the cluster's objects and keys to a file
-    Save(litek8s_cluster::snapshot::Save),
-    /// Check a snapshot, and show what is in it
-    Verify(litek8s_cluster::snapshot::Verify),
 }
 
 #[derive(Debug, Subcommand)]
@@ -232,6 +191,25 @@ mod tests {
         }
         for line in help::EXAMPLES.lines() {
             command().no_binary_name(true).try_get_matches_from(line.split(' ')).expect(line);
+        }
+    }
+
+    #[test]
+    fn flags_that_choose_different_clusters_or_namespaces_conflict() {
+        for line in [
+            "server list --server https://a --token-file f --context a",
+            "token list --server https://a --token-file f --kubeconfig f",
+            "vip diff node --server https://a --context a",
+            "vip diff node --server https://a --kubeconfig f",
+            "doctor --local --context a",
+            "doctor -A svc/a",
+            "tree -A -n a",
+            "vip explain -A a",
+            "volume list -A -n a",
+            "backup list -A a",
+        ] {
+            let error = command().no_binary_name(true).try_get_matches_from(line.split(' ')).expect_err(line);
+            assert_eq!(error.kind(), clap::error::ErrorKind::ArgumentConflict, "{line}");
         }
     }
 

@@ -3,7 +3,6 @@
 #[cfg(target_os = "linux")]
 mod apiserver;
 mod cli;
-mod client_flags;
 #[cfg_attr(
     not(target_os = "linux"),
     expect(dead_code, reason = "k3s' settings are those of servers and agents")
@@ -25,8 +24,7 @@ mod vip_drain;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use cli::{Cli, Command, Kubeconfig, Policy, Server, Snapshot, Vip};
-use litek8s_cluster::{command, snapshot};
+use cli::{Cli, Command, Kubeconfig, Policy, Vip};
 use litek8s_command::output::{Format, indented};
 use litek8s_daemon::eprintln;
 use litek8s_doctor::inspect;
@@ -87,28 +85,17 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             #[cfg(target_os = "linux")]
             Command::Linux(command) => linux::run(*command, shutdown).await,
             Command::Cluster(command) => command.run(shutdown).await,
-            Command::Volume(command) => command.run_until(shutdown).await,
+            Command::Volume(command) => command.run(shutdown).await,
             Command::Backup(command) => command.run(shutdown).await,
             Command::Restore(command) => command.run(shutdown).await,
             Command::Notify(command) => interruptible(command.run()).await,
             Command::Peer(command) => command.run(shutdown).await,
             Command::Lb(options) => litek8s_lb::run(options, shutdown).await,
-            Command::Server(Server::List(list)) => {
-                interruptible(command::list_as(list, cli.output.format)).await
-            }
-            Command::Server(Server::Remove(remove)) => interruptible(command::remove(remove)).await,
-            #[cfg(target_os = "linux")]
-            Command::Server(Server::Recover(recover)) => litek8s_cluster::recover::recover(recover).await,
-            Command::Server(Server::Snapshot(Snapshot::Save(save))) => snapshot::save(save).await,
-            Command::Server(Server::Snapshot(Snapshot::Verify(verify))) => {
-                snapshot::verify_as(&verify, cli.output.format)
-            }
-            #[cfg(target_os = "linux")]
-            Command::Server(Server::Reset(reset)) => reset.run().await,
-            Command::SecretsEncrypt(command) => command.run_as(cli.output.format, shutdown).await,
-            Command::Certificate(command) => interruptible(command.run_as(cli.output.format)).await,
+            Command::Server(command) => command.run(shutdown).await,
+            Command::SecretsEncrypt(command) => command.run(shutdown).await,
+            Command::Certificate(command) => interruptible(command.run()).await,
             Command::RevokeMachine(command) => interruptible(command.run()).await,
-            Command::Token(command) => interruptible(command.run_as(cli.output.format)).await,
+            Command::Token(command) => interruptible(command.run()).await,
             #[cfg(target_os = "linux")]
             Command::Dev(options) => litek8s_lab::run(options, shutdown).await,
             #[cfg(not(target_os = "linux"))]
@@ -119,9 +106,7 @@ fn start(cli: Cli) -> anyhow::Result<()> {
             }
             Command::Vip(Vip::Doctor(options)) => interruptible(inspect::doctor(options)).await,
             #[cfg(target_os = "linux")]
-            Command::Vip(Vip::Diff(options)) => {
-                interruptible(litek8s_node_agent::diff_as(options, cli.output.format)).await
-            }
+            Command::Vip(Vip::Diff(options)) => interruptible(litek8s_node_agent::diff(options)).await,
             Command::Policy(Policy::Explain(options)) => {
                 interruptible(inspect::explain_policy(options)).await
             }

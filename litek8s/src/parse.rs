@@ -3,20 +3,19 @@
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches};
-use litek8s_command::output::Output;
+use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use litek8s_daemon::eprintln;
 
 use crate::cli::Cli;
 use crate::config::{self, Resolved};
-use crate::{client_flags, help};
+use crate::help;
 
 /// Parses `arguments`. Like clap, it ends the process after a usage error or `--help`.
 pub(crate) fn cli(arguments: Vec<OsString>) -> anyhow::Result<Cli> {
     let Resolved { mut arguments, file, remarks } = config::resolve(Cli::command(), arguments)?;
     let warning = remarks.check()?;
     let command = list_aliases(crate::cli::command());
-    client_flags::reorder(&command, &mut arguments);
+    reorder(&command, &mut arguments);
     let matches = command.try_get_matches_from(&arguments).unwrap_or_else(|error| {
         if let Some(refusal) = help::unavailable(&arguments, &error) {
             eprintln!("litek8s: {refusal}");
@@ -35,8 +34,7 @@ pub(crate) fn cli(arguments: Vec<OsString>) -> anyhow::Result<Cli> {
         error.exit()
     });
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    client_flags::apply(&matches)?;
-    Ok(Cli { output: output(&matches), warning, ..cli })
+    Ok(Cli { warning, ..cli })
 }
 
 /// Moves the earlier names of flags into a section of the help, where whoever knows one finds it as a line of its own.
@@ -60,16 +58,28 @@ fn list_aliases(command: Command) -> Command {
     help::with_section(command.mut_args(hide), "Earlier names, which still work", &section)
 }
 
-/// Gives `-o` to a subcommand whose type has no field for it. Its value is in [`Cli::output`].
-pub(crate) fn with_output(command: Command) -> Command {
-    command.args(Output::augment_args(Command::new("output")).get_arguments().cloned())
+/// Moves `--kubeconfig`, `--context` and `-n` behind the last name of a client command. kubectl also takes them before a
+/// command or subcommand, and shell aliases rely on that.
+fn reorder(cli: &Command, arguments: &mut [OsString]) {
+    let (mut command, mut start, mut at) = (cli, 1, 1);
+    while let Some(word) = arguments.get(at).and_then(|word| word.to_str()) {
+        let flag = if word.starts_with("-n") { "-n" } else { word.split('=').next().unwrap_or_default() };
+        if ["--kubeconfig", "--context", "--namespace", "-n"].contains(&flag) {
+            at += if word == flag { 2 } else { 1 };
+            continue;
+        }
+        let Some(inner) = command.find_subcommand(word).filter(|inner| start > 1 || is_client(inner)) else {
+            return;
+        };
+        arguments[start..=at].rotate_right(1);
+        (command, start, at) = (inner, start + 1, at + 1);
+    }
 }
 
-fn output(matches: &ArgMatches) -> Output {
-    match matches.subcommand() {
-        Some((_, inner)) => output(inner),
-        None => Output { format: matches.try_get_one("format").ok().flatten().copied().unwrap_or_default() },
-    }
+/// Whether a command, or one below it, takes `--context`. Elsewhere `--kubeconfig` is a daemon's, or a file to write.
+fn is_client(command: &Command) -> bool {
+    command.get_arguments().any(|flag| flag.get_long() == Some("context"))
+        || command.get_subcommands().any(is_client)
 }
 
 #[cfg(test)]

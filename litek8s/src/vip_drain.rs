@@ -16,7 +16,7 @@ pub(crate) async fn run(options: Drain, undo: bool) -> anyhow::Result<()> {
     if options.dry_run {
         return Ok(());
     }
-    let (node, client) = (options.node, inspect::client(options.asking.kubeconfig).await?);
+    let (node, client) = (options.node, inspect::client(&options.asking.client, None).await?);
     let patch =
         Patch::Merge(json!({"metadata": {"annotations": {ANNOTATION_DRAIN: (!undo).then_some("true")}}}));
     let patched = Api::<Node>::all(client).patch_metadata(&node, &PatchParams::default(), &patch).await;

@@ -49,4 +49,4 @@ pub use options::{ComponentOptions, DiffOptions, HostOptions, Options};
 pub use pods::{PLUGIN, plugin};
 pub use renaming::kept_name;
 pub use run::cleanup;
-pub use vip::{diff, diff_as};
+pub use vip::diff;

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use litek8s_client::{Credentials, Source};
+use litek8s_command::ClientArgs;
+use litek8s_command::output::Output;
 use litek8s_crds::{Endpoint, names};
 use litek8s_daemon::join_token::TokenSource;
 
@@ -163,20 +165,21 @@ fn saved_state_expiry(text: &str) -> Result<Duration, &'static str> {
 /// Flags of `litek8s vip diff`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(group(clap::ArgGroup::new("server").args(["join", "kubeconfig"])))]
+#[command(mut_arg("kubeconfig", |flag| flag.help("Use this kubeconfig instead")))]
 pub struct DiffOptions {
     /// The name of this machine's Node
     #[arg(value_parser = litek8s_command::name_of("Node"))]
     pub node: String,
     /// The API server. By default, the server that this machine's agent uses, or else the one from
     /// KUBECONFIG, ~/.kube/config or the pod's ServiceAccount
-    #[arg(long = "server", visible_alias = "join", value_name = "URL")]
+    #[arg(long = "server", visible_alias = "join", value_name = "URL", conflicts_with = "context")]
     pub join: Option<String>,
     /// The token for `join`
     #[command(flatten)]
     pub token: TokenSource,
-    /// Use this kubeconfig instead
-    #[arg(long, value_name = "FILE")]
-    pub kubeconfig: Option<PathBuf>,
+    /// The cluster to ask instead
+    #[command(flatten)]
+    pub client: ClientArgs,
     /// Where the agent keeps its certificate and the list of servers
     #[arg(
         long = "data-dir",
@@ -185,6 +188,9 @@ pub struct DiffOptions {
         default_value = "/var/lib/litek8s/agent"
     )]
     pub state_dir: PathBuf,
+    /// How to print
+    #[command(flatten)]
+    pub output: Output,
 }
 
 impl DiffOptions {
@@ -192,7 +198,7 @@ impl DiffOptions {
     pub(crate) fn source(&self) -> anyhow::Result<Source> {
         // Joining as the node that was asked about would replace the agent's certificate, or take a free name.
         let node = self.joined_as().unwrap_or_else(|| self.node.clone());
-        Ok(match (&self.join, &self.kubeconfig) {
+        Ok(match (&self.join, &self.client.kubeconfig) {
             (Some(server), _) => {
                 Source::Joined(Credentials::new(server, self.token.clone(), &node, &self.state_dir)?)
             }

@@ -67,7 +67,7 @@ use crate::Options;
 use crate::client_gateways::{ClientGateways, Reports};
 use crate::component::{Component, Context, Drain, Mode, NEEDS_CAPABILITIES, Startup};
 use dataplane::Dataplane;
-pub use diff::{diff, diff_as};
+pub use diff::diff;
 pub(crate) use egress::EgressGate;
 use index::Index;
 use metrics::AgentMetrics;

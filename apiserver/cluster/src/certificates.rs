@@ -1,14 +1,11 @@
-//! `litek8s certificate`, with its requests and their answer. The API server makes the changes and answers.
+//! The requests of `litek8s certificate`, and their answer. The API server makes the changes and answers.
 
-mod command;
 pub mod confirmation;
 
 use std::time::{Duration, SystemTime};
 
 use litek8s_daemon::pki;
 use serde::{Deserialize, Serialize};
-
-pub use command::CertificateCommand;
 
 /// The path below that of the servers. The colon keeps it apart from the names of servers.
 pub const CERTIFICATES: &str = ":certificates";
@@ -85,7 +82,8 @@ pub enum Holder {
 }
 
 impl Holder {
-    fn name(self) -> &'static str {
+    /// The kind in lowercase, as in `server`.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Ca => "ca",
             Self::Server => "server",

@@ -14,7 +14,6 @@
 //! ```
 
 mod cluster;
-pub mod command;
 mod disk;
 mod exposure;
 mod keys;
@@ -29,7 +28,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub(crate) use cluster::answer;
-pub use cluster::{follow, handle, handles, pending, rotate};
+pub use cluster::{Member, ROUTE, Survey, follow, handle, handles, pending, rotate};
+pub use exposure::NodeReport;
 pub(crate) use keys::{REPLACED, set_damaged_keys_aside};
 
 use disk::EncryptedDisk;
@@ -40,21 +40,21 @@ const RETRY: Duration = Duration::from_secs(5);
 /// What a member says about its own files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Report {
+pub struct Report {
     /// The generation of the newest key; 0 if there is none.
-    generation: u64,
+    pub generation: u64,
     /// The id of that key, in hexadecimal.
-    key: String,
+    pub key: String,
     /// Whether log and snapshot hold no Secret in plaintext or under another key.
-    complete: bool,
+    pub complete: bool,
     /// Why the last attempt to get there failed.
-    error: Option<String>,
+    pub error: Option<String>,
     /// The directories of stores that were set aside, which are never rewritten.
-    set_aside: Vec<String>,
+    pub set_aside: Vec<String>,
     /// The path of the key file, without symbolic links.
-    key_file: String,
+    pub key_file: String,
     /// Whether that file is on another file system than the store. 0.4.0 does not report it.
-    is_key_apart: Option<bool>,
+    pub is_key_apart: Option<bool>,
 }
 
 /// The encryption of one member's files. Clones share it.

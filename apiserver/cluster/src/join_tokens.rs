@@ -1,10 +1,6 @@
-//! `litek8s token`, and the requests that it sends. The API server keeps the tokens and answers.
-
-mod command;
+//! The requests of `litek8s token`. The API server keeps the tokens and answers.
 
 use serde::{Deserialize, Serialize};
-
-pub use command::{Permanent, TokenCommand};
 
 /// The path of the tokens below that of the servers. The colon keeps it apart from the names of servers.
 pub const TOKENS: &str = ":tokens";

@@ -305,7 +305,7 @@ async fn has_had(server: &str, ca: &str, other: &str) -> anyhow::Result<bool> {
 }
 
 /// What to say before the reason why a request got no answer.
-pub(crate) fn unanswered(server: impl std::fmt::Display) -> String {
+pub fn unanswered(server: impl std::fmt::Display) -> String {
     format!(
         "no answer from {server} (check that a server runs there, and that its --listen address and \
          firewall accept connections from this machine)"
@@ -313,7 +313,7 @@ pub(crate) fn unanswered(server: impl std::fmt::Display) -> String {
 }
 
 /// Fetches the CA of a server. The connection is not authenticated; instead the token decides which CA is accepted.
-pub(crate) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<String> {
+pub async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<String> {
     let mut config = config(server)?;
     config.accept_invalid_certs = true;
     // Otherwise kube loads the system's CAs, and fails on a machine that has none.
@@ -329,7 +329,7 @@ pub(crate) async fn fetch_ca(server: &str, token: &JoinToken) -> anyhow::Result<
 }
 
 /// The client configuration for requests to a server.
-pub(crate) fn config(server: &str) -> anyhow::Result<Config> {
+pub fn config(server: &str) -> anyhow::Result<Config> {
     let mut config = Config::new(server.parse().with_context(|| format!("{server} is not a valid URL"))?);
     // The CA is public: only TLS proves that whoever shows it may be given the token.
     ensure!(

@@ -1,8 +1,8 @@
 //! What makes servers a cluster, below the Kubernetes API: the Raft port, joining, the witness, the records that members
-//! keep about each other, the encryption of their files, backups, and the commands that administer servers.
+//! keep about each other, the encryption of their files, snapshots, and the requests that administer servers.
 //!
 //! Nothing here serves the API. The server's routes and background tasks call into this crate. It builds for
-//! macOS and Windows too, where only those commands are used.
+//! macOS and Windows too, where only the client commands use it.
 //!
 //! One ConfigMap lists the desired members, and the leader reconciles Raft with it. Joining and removing are therefore
 //! idempotent, work through any server, and survive an interruption. A witness gives two servers the third vote that
@@ -19,7 +19,6 @@ pub mod api_vip;
 pub mod backup;
 pub mod certificates;
 pub mod cluster_key;
-pub mod command;
 pub mod encryption;
 pub mod features;
 pub mod health;

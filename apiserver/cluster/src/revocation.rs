@@ -1,14 +1,11 @@
-//! `litek8s revoke-machine`, with its request and the answer. The API server plans a revocation and carries it out.
+//! The request of `litek8s revoke-machine`, and its answer. The API server plans a revocation and carries it out.
 
-mod command;
 mod stored;
-mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use command::RevokeMachine;
 pub use stored::{Machine, Revocation, Stage};
 
 /// The path of the requests. The colon keeps it apart from the names of servers.

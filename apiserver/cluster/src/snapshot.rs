@@ -1,5 +1,5 @@
-//! The commands `litek8s server snapshot save`, `verify` and `restore`: they write the whole cluster to a file, check
-//! such a file, and make a new cluster of one server from it.
+//! Snapshots of the whole cluster: saves one from a running or a stopped server, verifies it, and makes a new cluster of
+//! one server from it.
 
 mod attachments;
 mod backup_settings;
@@ -9,16 +9,13 @@ mod source;
 mod timeline;
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use clap::Args;
-use futures::future::BoxFuture;
 use http::Method;
 use http_body_util::BodyExt;
 use litek8s_client::transport::http1_client;
-use litek8s_command::output::{Format, print};
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki;
 use litek8s_raft::{Remains, Summary};
@@ -35,58 +32,32 @@ use crate::{lease, membership, reset};
 pub use plan::Plan;
 pub use source::{Destination, Source};
 
-/// The passphrase that a server with the default directory makes for its snapshots.
-const GENERATED_PASSPHRASE: &str = "/var/lib/litek8s/secrets-encryption/snapshot-passphrase";
 /// The read timeout of a request for a snapshot, which the server has to write before it answers.
 const WRITING: Duration = Duration::from_secs(600);
 
-/// Flags of `litek8s server snapshot save`.
-#[derive(Debug, Clone, Args)]
-pub struct Save {
-    /// The snapshot file to write. It is created with mode 0600.
-    pub file: PathBuf,
-    /// File with the passphrase that encrypts the snapshot (at least 12 characters).
-    #[arg(long, value_name = "FILE")]
-    pub passphrase_file: PathBuf,
-    /// The server to take the snapshot from. Needs the token from its DIR/server-token, because a
-    /// snapshot contains the cluster's keys.
-    #[arg(long, value_name = "URL")]
-    pub server: String,
-    /// The token for `server`.
-    #[command(flatten)]
-    pub token: TokenSource,
-}
-
-/// Flags of `litek8s server snapshot verify`.
-#[derive(Debug, Clone, Args)]
-pub struct Verify {
-    /// The snapshot.
-    pub file: PathBuf,
-    /// File with the snapshot's passphrase.
-    #[arg(long, value_name = "FILE", default_value = GENERATED_PASSPHRASE)]
-    pub passphrase_file: PathBuf,
-}
-
-/// Writes the whole cluster to a file, and reads the file again to verify it.
-pub fn save(save: Save) -> BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(fetch(save))
-}
-
-async fn fetch(save: Save) -> anyhow::Result<()> {
-    let passphrase = Passphrase::read(&save.passphrase_file)?;
+/// Writes the whole cluster of `server` to the file `path`, and reads the file again to verify it.
+///
+/// # Errors
+/// When the passphrase is too short, the server refuses the token or does not answer, or the file cannot be written.
+pub async fn save(
+    path: &Path,
+    passphrase: &Passphrase,
+    server: &str,
+    token: &TokenSource,
+) -> anyhow::Result<Summary> {
     let passphrase = passphrase.for_sealing()?;
-    let mut config = config(&save.server)?;
-    let token = save.token.read()?;
+    let mut config = config(server)?;
+    let token = token.read()?;
     config.read_timeout = Some(WRITING);
-    config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(&save.server, &token).await?)?]);
+    config.root_cert = Some(vec![pki::der_of_pem(&fetch_ca(server, &token).await?)?]);
     let request = http::Request::builder()
         .method(Method::GET)
         .uri(SNAPSHOT_PATH)
         .header(http::header::AUTHORIZATION, format!("Bearer {}", token.reveal()))
         .body(())?;
-    litek8s_daemon::gitignore::add(&save.file)?;
+    litek8s_daemon::gitignore::add(path)?;
     // Deriving the key takes seconds on a small machine, and a response that nobody reads for that long is reset.
-    let mut file = Saving::begin(&save.file, passphrase)?;
+    let mut file = Saving::begin(path, passphrase)?;
     let client = http1_client(config)?;
     let download = || async {
         let answer = client.send(request.clone().map(|()| kube::client::Body::empty())).await?;
@@ -98,22 +69,22 @@ async fn fetch(save: Save) -> anyhow::Result<()> {
         let status: kube::core::Status = serde_json::from_slice(&why).unwrap_or_default();
         Err(kube::Error::Api(kube::core::Status { code: code.as_u16(), ..status }.into()))
     };
-    let waiting = |why: &str| litek8s_daemon::errln!("waiting for {}: {why}", save.server);
+    let waiting = |why: &str| litek8s_daemon::errln!("waiting for {server}: {why}");
     let mut content = match retry::until_final(download, waiting).await {
         Ok(content) => content,
         Err(kube::Error::Api(status)) => {
-            bail!("{} refuses: {} (HTTP {})", save.server, status.message, status.code)
+            bail!("{server} refuses: {} (HTTP {})", status.message, status.code)
         }
-        Err(error) => return Err(error).with_context(|| unanswered(&save.server)),
+        Err(error) => return Err(error).with_context(|| unanswered(server)),
     };
-    let written = || format!("write {}", save.file.display());
+    let written = || format!("write {}", path.display());
     while let Some(frame) = content.frame().await {
         let piece =
             frame.context("the server's response ended unexpectedly")?.into_data().unwrap_or_default();
         file.write_all(&piece).with_context(written)?;
     }
     let summary = file.finish(|backup| Ok(litek8s_raft::verify(|| backup.snapshot())?));
-    Ok(print(report(&save.file, summary.with_context(written)?))?)
+    summary.with_context(written)
 }
 
 /// Writes the content of a backup of all that a server has which does not run, committed or not.
@@ -127,19 +98,13 @@ pub fn write_stopped(data_dir: &Path, shared: &Shared, to: &mut dyn Write) -> an
     Ok(Remains::read(config)?.export(to)?)
 }
 
-/// Verifies a snapshot by reading all of it, and prints a summary.
-pub async fn verify(verify: Verify) -> anyhow::Result<()> {
-    verify_as(&verify, Format::Text)
-}
-
-/// Like [`verify`], with the summary in this format.
-pub fn verify_as(verify: &Verify, format: Format) -> anyhow::Result<()> {
-    let backup = Passphrase::read(&verify.passphrase_file)?.open(&verify.file)?;
-    let summary = litek8s_raft::verify(|| backup.snapshot());
-    let file = verify.file.display().to_string();
-    let summary = summary.with_context(|| file.clone())?;
-    let json = serde_json::json!({"file": file, "objects": summary.objects, "revision": summary.revision});
-    Ok(format.print(report(&verify.file, summary), &json)?)
+/// Verifies a snapshot by reading all of it. Blocks.
+///
+/// # Errors
+/// When the passphrase is wrong, or the file is damaged.
+pub fn verify(path: &Path, passphrase: &Passphrase) -> anyhow::Result<Summary> {
+    let backup = passphrase.open(path)?;
+    litek8s_raft::verify(|| backup.snapshot()).with_context(|| path.display().to_string())
 }
 
 /// Refuses a data directory whose restore or reset was not completed.
@@ -164,6 +129,7 @@ pub(crate) fn forget(view: &litek8s_store::View) -> Vec<Command> {
     gone.map(|key| Command::Delete { key, precondition: Precondition::default() }).collect()
 }
 
-fn report(at: &Path, summary: Summary) -> String {
+/// The line that says what the snapshot or data directory `at` contains.
+pub fn report(at: &Path, summary: Summary) -> String {
     format!("{}: {} objects at revision {}\n", at.display(), summary.objects, summary.revision)
 }

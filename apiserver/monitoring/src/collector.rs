@@ -29,7 +29,7 @@ use crate::cluster::{Cluster, FetchError, Reach};
 use scrape::{AGENT, APISERVER, KUBELET, Scrape};
 
 /// The time between two rounds, in milliseconds.
-pub(crate) const INTERVAL: i64 = 15_000;
+pub const INTERVAL: i64 = 15_000;
 /// How long local scrapes are given to other servers, before a request causes new ones: half the interval.
 const MAX_AGE: Duration = Duration::from_millis(7500);
 /// The time for all nodes of a server together, and for another server.

@@ -11,7 +11,6 @@
 mod api;
 mod cluster;
 mod collector;
-mod command;
 
 use std::sync::Arc;
 
@@ -21,10 +20,10 @@ use litek8s_promql::Store;
 use tokio_util::sync::CancellationToken;
 
 pub use cluster::{Cluster, FetchError, Reach};
-pub use command::QueryCommand;
+pub use collector::INTERVAL;
 
 /// The path of the query API on a server.
-const API_PATH: &str = "/prometheus/api/v1/";
+pub const API_PATH: &str = "/prometheus/api/v1/";
 
 /// The flags of a server.
 #[derive(Debug, Clone, clap::Args)]

@@ -13,7 +13,6 @@ use litek8s_daemon::{files, text};
 
 pub(crate) use bearer::{admits_node, joining_server, verify_again};
 pub(crate) use litek8s_cluster::join_tokens::TOKENS;
-pub use litek8s_cluster::join_tokens::{Permanent, TokenCommand};
 pub(crate) use serve::{replace_all, reseal, serve};
 pub(crate) use sync::{keep, write_files};
 

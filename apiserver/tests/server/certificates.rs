@@ -31,7 +31,7 @@ async fn revoke(server: &Running, user: &str) -> anyhow::Result<()> {
     #[derive(clap::Parser)]
     struct Line {
         #[command(subcommand)]
-        command: litek8s_apiserver::pki::CertificateCommand,
+        command: litek8s_cli::certificate::Command,
     }
     let kubeconfig = format!("--kubeconfig={}", server.kubeconfig_file().display());
     <Line as clap::Parser>::parse_from(["certificate", "revoke", user, &kubeconfig]).command.run().await

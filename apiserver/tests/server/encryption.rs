@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use http::{Method, StatusCode};
-use litek8s_apiserver::servers::encryption::command::SecretsEncrypt;
 use litek8s_apiserver::servers::witness;
 use litek8s_daemon::serve::Readiness;
 use serde_json::json;
@@ -21,7 +20,7 @@ const MARKERS: [&str; 2] = ["top-secret-marker!", "dG9wLXNlY3JldC1tYXJrZXIh"];
 #[derive(Parser)]
 struct CommandLine {
     #[command(subcommand)]
-    command: SecretsEncrypt,
+    command: litek8s_cli::secrets_encrypt::Command,
 }
 
 #[derive(Parser)]

@@ -6,6 +6,7 @@ use http::StatusCode;
 use litek8s_apiserver::options::Heartbeat;
 use litek8s_apiserver::servers::recover::{Recover, recover};
 use litek8s_apiserver::servers::{snapshot, witness};
+use litek8s_cluster::passphrase::Passphrase;
 use litek8s_daemon::join_token::TokenSource;
 use litek8s_daemon::pki::{Authority, Leaf, Usage, inspect};
 use litek8s_daemon::serve::Readiness;
@@ -190,7 +191,7 @@ async fn snapshots_are_written_on_a_schedule_and_the_newest_kept() {
     server.stop().await;
     assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 2, "a write has outlasted the server");
     for file in found() {
-        snapshot::verify(snapshot::Verify { file, passphrase_file: secret.clone() }).await.unwrap();
+        snapshot::verify(&file, &Passphrase::read(&secret).unwrap()).unwrap();
     }
     assert!(kept.iter().all(|path| path.file_name().unwrap().to_str().unwrap().starts_with("server-2")));
 }

@@ -4,15 +4,23 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
+use clap::Parser;
 use http::{Method, StatusCode};
-use litek8s_apiserver::servers::{command, snapshot};
+use litek8s_apiserver::servers::snapshot;
 use litek8s_cluster::passphrase::Passphrase;
 use litek8s_cluster::snapshot::lost::Lost;
 use litek8s_daemon::join_token::TokenSource;
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
 use crate::client::{Client, Running};
 use crate::joining::{RAFT, first, join, joining};
+
+#[derive(Parser)]
+struct ServerLine {
+    #[command(flatten)]
+    command: litek8s_cli::server::Command,
+}
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -200,12 +208,12 @@ async fn a_removed_server_is_gone_and_its_name_is_free() {
     let [one, two, three] = three().await;
     let admin = one.admin(false).await;
     three.stop().await;
-    let asking = command::Asking {
-        kubeconfig: None,
-        server: Some(one.url()),
-        token: TokenSource::file(one.path("server-token")),
-    };
-    let remove = || command::remove(command::Remove { name: "s3".to_owned(), asking: asking.clone() });
+    let line = format!(
+        "server remove s3 --server {} --token-file {}",
+        one.url(),
+        one.path("server-token").display()
+    );
+    let remove = || ServerLine::parse_from(line.split(' ')).command.run(CancellationToken::new());
     remove().await.unwrap();
     let gone = |found: &Value| found["servers"].as_array().unwrap().len() == 2;
     admin.until("/v1-litek8s/servers/:members", gone).await;
@@ -417,27 +425,24 @@ async fn a_snapshot_starts_a_cluster_elsewhere() {
     let path = |name: &str| scratch.path().join(name);
     std::fs::write(path("passphrase"), "correct horse\n").unwrap();
     std::fs::write(path("other"), "battery staple\n").unwrap();
-    let save = |token: &str| snapshot::Save {
-        file: path("cluster"),
-        passphrase_file: path("passphrase"),
-        server: two.url(),
-        token: TokenSource::file(two.path(token)),
+    let passphrase = |name: &str| Passphrase::read(&path(name)).unwrap();
+    let save = async |token: &str| {
+        let token = TokenSource::file(two.path(token));
+        snapshot::save(&path("cluster"), &passphrase("passphrase"), &two.url(), &token).await
     };
-    let refused = snapshot::save(save("agent-token")).await.unwrap_err();
+    let refused = save("agent-token").await.unwrap_err();
     assert!(format!("{refused:#}").contains("401"), "{refused:#}");
-    snapshot::save(save("server-token")).await.unwrap();
+    save("server-token").await.unwrap();
     assert_eq!(std::fs::metadata(path("cluster")).unwrap().permissions().mode() & 0o777, 0o600);
-    let verify =
-        |passphrase: &str| snapshot::Verify { file: path("cluster"), passphrase_file: path(passphrase) };
-    snapshot::verify(verify("passphrase")).await.unwrap();
-    assert!(snapshot::verify(verify("other")).await.is_err());
+    snapshot::verify(&path("cluster"), &passphrase("passphrase")).unwrap();
+    assert!(snapshot::verify(&path("cluster"), &passphrase("other")).is_err());
     let (ca, admin) = (one.ca(), one.admin_identity());
     let before = one.admin(false).await.get(&format!("{MAPS}/kept")).await.json();
     two.stop().await;
     one.stop().await;
 
     let restore = async |directory: &tempfile::TempDir| {
-        let source = snapshot::Source::open(&path("cluster"), &Passphrase::read(&path("passphrase"))?)?;
+        let source = snapshot::Source::open(&path("cluster"), &passphrase("passphrase"))?;
         let (data_dir, name) = (directory.path().join("data"), Some("elsewhere".to_owned()));
         source.restore(&snapshot::Destination::new(data_dir, name, Lost::default())).await
     };

@@ -1,7 +1,6 @@
 //! Lists the objects of a running cluster. It sends only GET requests, and none for Secrets.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,6 +9,7 @@ use kube::Client;
 use kube::api::ListParams;
 use kube::core::Request;
 use litek8s_client::transport;
+use litek8s_command::ClientArgs;
 use litek8s_manifests::Object;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -44,8 +44,8 @@ pub(crate) async fn resources(client: &Client, api_version: &str) -> kube::Resul
 }
 
 /// Each object in the first version that serves it. What cannot be listed is reported as not checked.
-pub(crate) async fn objects(kubeconfig: Option<&Path>, report: &mut Report) -> anyhow::Result<Vec<Object>> {
-    let mut config = litek8s_command::config(kubeconfig).await?;
+pub(crate) async fn objects(args: &ClientArgs, report: &mut Report) -> anyhow::Result<Vec<Object>> {
+    let mut config = args.config().await?;
     // An aggregated API that is down would be retried for minutes.
     (config.default_retry, config.read_timeout) = (false, Some(REQUEST_TIMEOUT));
     let source = format!("the cluster at {}", config.cluster_url);

@@ -35,6 +35,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use futures::future::BoxFuture;
+use litek8s_command::ClientArgs;
 use litek8s_command::output::Output;
 use tokio_util::sync::CancellationToken;
 
@@ -59,10 +60,10 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("kubeconfig", |flag| flag.help("Check the objects of this running cluster, except its Secrets")))]
 struct Check {
-    /// Check the objects of this running cluster, except its Secrets
-    #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
     /// Check the manifests in this file or directory, or `-` for standard input; may be repeated.
     /// Kustomizations and charts are rendered with your kubectl and helm
     #[arg(short = 'f', long, value_name = "PATH")]
@@ -100,7 +101,7 @@ impl Command {
 impl Check {
     async fn run(mut self, parser: Parser, interrupt: CancellationToken) -> anyhow::Result<()> {
         let mut report = Report::default();
-        let names_cluster = self.kubeconfig.is_some() || litek8s_command::Overrides::get().context.is_some();
+        let names_cluster = self.client.names_cluster();
         let is_bare = self.filename.is_empty()
             && !names_cluster
             && self.k3s_config.is_none()
@@ -109,17 +110,17 @@ impl Check {
             (self.k3s_config, self.k3s_unit) = settings::of_this_machine();
             settings::check_files(Path::new(settings::AGENT_DIRECTORY), &mut report);
             let own = Path::new(cluster::K3S_KUBECONFIG);
-            self.kubeconfig =
+            self.client.kubeconfig =
                 (std::env::var_os("KUBECONFIG").is_none() && own.exists()).then(|| own.to_owned());
         }
         settings::check(self.k3s_config.as_deref(), self.k3s_unit.as_deref(), parser, &mut report)?;
         let mut items = Vec::new();
         if is_bare || names_cluster {
-            let listing = cluster::objects(self.kubeconfig.as_deref(), &mut report);
+            let listing = cluster::objects(&self.client, &mut report);
             let listed = interrupt.run_until_cancelled(listing).await.context("interrupted")?;
             match listed.map_err(litek8s_command::advise) {
                 // An agent's machine has settings, and no kubeconfig.
-                Err(error) if is_bare && self.kubeconfig.is_none() && !report.sources.is_empty() => {
+                Err(error) if is_bare && self.client.kubeconfig.is_none() && !report.sources.is_empty() => {
                     report.add(Finding::new(Verdict::Unchecked, "the cluster", format!("{error:#}")));
                 }
                 listed => items.extend(listed?.into_iter().map(Item::of_cluster)),

@@ -1,6 +1,7 @@
 //! `litek8s backup list`.
 
 use anyhow::{Context, Result};
+use litek8s_command::AllNamespaces;
 use litek8s_command::output::{Output, columns, describe_size};
 use litek8s_protocol::backup::Snapshot;
 
@@ -12,14 +13,16 @@ use crate::repository::jobs::{self, Jobs};
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
     /// List only the backups of this PVC, even if it has been deleted
-    #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse)]
+    #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse, conflicts_with = "all_namespaces")]
     claim: Option<Claim>,
+    #[command(flatten)]
+    _all_namespaces: AllNamespaces,
     #[command(flatten)]
     output: Output,
 }
 
 impl List {
-    pub(super) async fn run(self, jobs: &Jobs) -> Result<()> {
+    pub(super) async fn run(self, jobs: &Jobs, namespace: Option<&str>) -> Result<()> {
         let catalog = Catalog::read(jobs).await?;
         let mut backups = Vec::from_iter(&catalog.backups);
         if let Some(claim) = &self.claim {
@@ -28,7 +31,7 @@ impl List {
             if backups.is_empty() {
                 claim.require(&jobs.client).await.context("the repository has no backup with that name")?;
             }
-        } else if let Some(namespace) = litek8s_command::Overrides::get().namespace {
+        } else if let Some(namespace) = namespace {
             backups.retain(|it| it.tags.claim.starts_with(&format!("{namespace}/")));
         }
         backups.sort_by(|a, b| a.tags.claim.cmp(&b.tags.claim));

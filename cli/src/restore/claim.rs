@@ -18,7 +18,8 @@ pub(super) struct RestoreClaims {
     /// backups of the same moment
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse, required_unless_present = "missing")]
     claims: Vec<Claim>,
-    /// Restore every PVC whose data is not on any node from its backup
+    /// Restore every PVC whose data is not on any node from its backup, in all namespaces unless
+    /// -n is given
     #[arg(long, conflicts_with_all = ["claims", "other"])]
     missing: bool,
     /// With --missing, restore only the PVCs that were on this node
@@ -40,9 +41,10 @@ pub(super) struct RestoreClaims {
 }
 
 impl RestoreClaims {
-    pub(super) async fn run(self, client: &Client, running: Running) -> Result<()> {
+    pub(super) async fn run(self, client: &Client, namespace: Option<&str>, running: Running) -> Result<()> {
         let Self { claims, missing, from, other, when, placement, partial, consent } = self;
-        let request = Request { claims, into: other, from, when, placement, partial };
+        let namespace = namespace.map(str::to_owned);
+        let request = Request { claims, into: other, namespace, from, when, placement, partial };
         if missing {
             return lost::restore(client, running, &request, consent).await;
         }

@@ -23,15 +23,13 @@ pub(super) struct List {
 }
 
 impl List {
-    pub(super) async fn run(self, client: &Client, running: Running) -> Result<()> {
+    pub(super) async fn run(self, client: &Client, namespace: Option<&str>, running: Running) -> Result<()> {
         let sources = Sources::read(client, running).await?;
         let mut points = Vec::from_iter(sources.listed());
         if let Some(claim) = &self.claim {
             let claim = claim.resolve(client).await?.to_string();
             points.retain(|it| it.claim == claim);
-        } else if let Some(namespace) =
-            litek8s_command::Overrides::get().namespace.filter(|_| !self.all_namespaces)
-        {
+        } else if let Some(namespace) = namespace.filter(|_| !self.all_namespaces) {
             points.retain(|it| it.claim.starts_with(&format!("{namespace}/")));
         }
         let head = ["CLAIM", "ID", "KIND", "TIME", "AGE", "SIZE", "NODE", "NOTES"];

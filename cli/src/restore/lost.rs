@@ -42,7 +42,7 @@ pub(crate) async fn restore(
     // Silent nodes are waited for, but a wrong kubeconfig should fail at once.
     litek8s_client::list::<Node>(client, Selector::all()).await.context("failed to list the nodes")?;
     let all = inventory(client).await?;
-    let lost = find(client, &all, request.from.as_deref()).await?;
+    let lost = find(client, &all, request.namespace.as_deref(), request.from.as_deref()).await?;
     if lost.is_empty() {
         let scope = request.from.as_ref().map(|node| format!(" on the node {node:?}")).unwrap_or_default();
         outln!("no PVC{scope} is missing its data");
@@ -126,9 +126,13 @@ async fn inventory(client: &Client) -> Result<Vec<Volume>> {
     )
 }
 
-/// Those of the namespace of `-n`, and of the node `from`.
-async fn find<'a>(client: &Client, all: &'a [Volume], from: Option<&str>) -> Result<Vec<Lost<'a>>> {
-    let namespace = litek8s_command::Overrides::get().namespace;
+/// Those of `namespace`, and of the node `from`.
+async fn find<'a>(
+    client: &Client,
+    all: &'a [Volume],
+    namespace: Option<&str>,
+    from: Option<&str>,
+) -> Result<Vec<Lost<'a>>> {
     let mut lost = Vec::new();
     for volume in all {
         let Some(claim) = volume.claim.as_deref().and_then(|claim| Claim::parse(claim).ok()) else {
@@ -136,7 +140,7 @@ async fn find<'a>(client: &Client, all: &'a [Volume], from: Option<&str>) -> Res
         };
         let is_selected = volume.phase.as_deref() == Some("Bound")
             && from.is_none_or(|node| node == volume.node)
-            && namespace.as_ref().is_none_or(|namespace| *namespace == claim.namespace);
+            && namespace.is_none_or(|namespace| namespace == claim.namespace);
         if is_selected && is_gone(client, volume).await? {
             let object = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace)
                 .get(&claim.name)
@@ -175,9 +179,9 @@ async fn is_gone(client: &Client, volume: &Volume) -> Result<bool> {
 }
 
 /// Fails if a disk or a node has brought data back while the backups were unpacked.
-pub(super) async fn confirm(client: &Client, targets: &[&Target<'_>]) -> Result<()> {
+pub(super) async fn confirm(client: &Client, namespace: Option<&str>, targets: &[&Target<'_>]) -> Result<()> {
     let all = inventory(client).await?;
-    let lost = find(client, &all, None).await?;
+    let lost = find(client, &all, namespace, None).await?;
     for target @ Target { claim, backup, .. } in targets {
         let still = lost.iter().find(|it| it.volume.claim.as_ref() == Some(&backup.tags.claim));
         still

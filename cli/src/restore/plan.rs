@@ -24,6 +24,8 @@ pub(crate) struct Request {
     pub(crate) claims: Vec<Claim>,
     /// The claim that gets the data of the only one of `claims`.
     pub(crate) into: Option<Claim>,
+    /// For [`lost::restore`]: the namespace whose claims are restored.
+    pub(crate) namespace: Option<String>,
     /// For [`lost::restore`]: the node whose claims are restored.
     pub(crate) from: Option<String>,
     pub(crate) when: When,
@@ -121,7 +123,7 @@ impl<'a> Plan<'a> {
             }
         }
         if self.are_lost {
-            lost::confirm(client, &Vec::from_iter(self.targets())).await?;
+            lost::confirm(client, self.request.namespace.as_deref(), &Vec::from_iter(self.targets())).await?;
         }
         self.replacement().commit().await?;
         for step in &self.steps {

@@ -21,11 +21,11 @@ pub(crate) struct Target {
 }
 
 pub(crate) async fn connect(options: &Options) -> Result<(Client, Target)> {
-    let (context, mut config) =
-        litek8s_command::named_config(options.kubeconfig.as_deref(), options.context.as_deref()).await?;
+    let (context, mut config) = options.client.named_config().await?;
     // The page repeats its requests itself, and shows a failure meanwhile.
     config.default_retry = false;
     let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+    config.default_namespace.clone_from(&namespace);
     ensure!(litek8s_command::is_name(&namespace), "{namespace:?} is not the name of a namespace");
     let url = &config.cluster_url;
     let server = format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));

@@ -23,12 +23,12 @@ mod watch;
 
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
 use futures::future::BoxFuture;
+use litek8s_command::ClientArgs;
 use litek8s_daemon::eprintln;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -39,12 +39,9 @@ use guard::Secret;
 /// Flags of `litek8s ui`.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
-    /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
-    pub kubeconfig: Option<PathBuf>,
-    /// The kubeconfig context to use; the current context by default
-    #[arg(long, value_name = "NAME")]
-    pub context: Option<String>,
+    /// Which cluster to ask.
+    #[command(flatten)]
+    pub client: ClientArgs,
     /// The namespace to show if you are not allowed to list all namespaces; the context's namespace
     /// by default
     #[arg(long, short, value_name = "NAME")]

@@ -6,13 +6,12 @@ mod report;
 mod silences;
 mod test;
 
-use std::path::PathBuf;
-
 use anyhow::{Context, Result, bail};
 use futures::future::BoxFuture;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, Client};
 use litek8s_client::transport;
+use litek8s_command::ClientArgs;
 use litek8s_command::output::Output;
 use serde_json::{Value, json};
 
@@ -24,8 +23,8 @@ const ATTEMPTS: usize = 10;
 /// The arguments of `litek8s notify`.
 #[derive(Debug, clap::Args)]
 pub struct Command {
-    #[arg(long, value_name = "FILE", global = true, help = litek8s_command::KUBECONFIG_HELP)]
-    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -54,8 +53,7 @@ impl Command {
     /// When a request or the input is refused, or a receiver does not accept the test message.
     pub fn run(self) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let client =
-                transport::command_client(litek8s_command::config(self.kubeconfig.as_deref()).await?)?;
+            let client = transport::command_client(self.client.config().await?)?;
             let finished = match self.action {
                 Action::Add(add) => add.run(&client).await,
                 Action::Remove(remove) => remove.run(&client).await,

@@ -1,22 +1,25 @@
 //! Parts of the commands for other crates, so that `litek8s ui` and `litek8s doctor` answer in the same words.
 
-use std::path::PathBuf;
-
 use futures::future::BoxFuture;
 use kube::Client;
+use litek8s_command::ClientArgs;
 use litek8s_policy_compiler::model::Side;
 
 use super::snapshot::vips::VipSnapshot;
 use super::snapshot::{Scope, Snapshot};
 use super::{explain, policy};
 
-/// A client for this kubeconfig; without one, for the one that [`litek8s_command::config`] finds.
+/// A client for the cluster that `args` choose. A `namespace` that is not empty replaces that of the context.
 ///
 /// # Errors
 /// When there is no usable kubeconfig.
-pub fn client(kubeconfig: Option<PathBuf>) -> BoxFuture<'static, anyhow::Result<Client>> {
+pub fn client<'a>(args: &'a ClientArgs, namespace: Option<&'a str>) -> BoxFuture<'a, anyhow::Result<Client>> {
     Box::pin(async move {
-        litek8s_client::transport::command_client(litek8s_command::config(kubeconfig.as_deref()).await?)
+        let mut config = args.config().await?;
+        if let Some(namespace) = namespace.filter(|name| !name.is_empty()) {
+            namespace.clone_into(&mut config.default_namespace);
+        }
+        litek8s_client::transport::command_client(config)
     })
 }
 

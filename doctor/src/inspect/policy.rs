@@ -13,11 +13,11 @@ mod resolve;
 pub(super) mod tests;
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 
 use clap::Args;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use litek8s_command::ClientArgs;
 use litek8s_crds::policy::Port;
 use litek8s_policy_compiler::model::Model;
 use litek8s_policy_compiler::{Cluster, dns_addresses};
@@ -39,9 +39,9 @@ pub struct ExplainPolicy {
     /// The namespace for names that do not include one; the context's namespace by default
     #[arg(long, short, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// The kubeconfig to use.
-    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
-    pub kubeconfig: Option<PathBuf>,
+    /// Which cluster to ask.
+    #[command(flatten)]
+    pub client: ClientArgs,
     /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
     pub output: Format,
@@ -54,7 +54,7 @@ pub struct ExplainPolicy {
 pub fn explain_policy(options: ExplainPolicy) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let port = options.port.parse()?;
-        let client = client(options.kubeconfig).await?;
+        let client = client(&options.client, options.namespace.as_deref()).await?;
         let namespace = options.namespace.as_deref().unwrap_or(client.default_namespace());
         let mut snapshot = Snapshot::read(&client, Scope::Workloads, None).await;
         let cluster = match snapshot.policy_input() {

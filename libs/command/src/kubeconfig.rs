@@ -1,7 +1,6 @@
-//! Chooses the kubeconfig, its context and the namespace.
+//! The flags with which every client command chooses its cluster, and the kubeconfig that they lead to.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -11,78 +10,75 @@ use litek8s_client::transport;
 
 use crate::credentials::check_expiry;
 
-/// The help of `--kubeconfig`.
-pub const KUBECONFIG_HELP: &str = "The kubeconfig to use; by default KUBECONFIG, ~/.kube/config, the kubeconfig of this machine's \
- server, or the pod's ServiceAccount";
 /// The administrator's kubeconfig after `litek8s install`, and that of a server with the default data directory.
 const OF_SERVER: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/admin.kubeconfig"];
 
-static OVERRIDES: OnceLock<Overrides> = OnceLock::new();
-
-/// `--context` and `--namespace`. Like `KUBECONFIG` they hold for the whole process, so no part of a command can ask
-/// another cluster than the rest.
-#[derive(Debug, Clone, Default)]
-pub struct Overrides {
-    /// Instead of the current context.
-    pub context: Option<String>,
-    /// Instead of the context's namespace.
-    pub namespace: Option<String>,
+/// kubectl's `--kubeconfig` and `--context`, to be flattened into a command. Its subcommands take them too.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[group(skip)]
+pub struct ClientArgs {
+    /// The kubeconfig to use; by default KUBECONFIG, ~/.kube/config, the kubeconfig of this machine's
+    /// server, or the pod's ServiceAccount
+    #[arg(long, value_name = "FILE", global = true)]
+    pub kubeconfig: Option<PathBuf>,
+    /// The kubeconfig context to use; the current context by default
+    #[arg(long, value_name = "NAME", global = true)]
+    context: Option<String>,
 }
 
-impl Overrides {
-    /// Those of this process.
-    pub fn get() -> Self {
-        OVERRIDES.get().cloned().unwrap_or_default()
+/// kubectl's `-A`, for a command that covers all namespaces unless it gets `-n`. It changes nothing, but kubectl's users type it.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+#[group(skip)]
+pub struct AllNamespaces {
+    /// Cover all namespaces, which is also the default without -n
+    #[arg(id = "all_namespaces", long = "all-namespaces", short = 'A', conflicts_with = "namespace")]
+    _is_given: bool,
+}
+
+impl ClientArgs {
+    /// The value of `--context`. As with kubectl, an empty value is none.
+    pub fn context(&self) -> Option<&str> {
+        self.context.as_deref().filter(|name| !name.is_empty())
     }
 
-    /// Sets them for this process.
+    /// Whether a flag names the cluster, so that no other may be used in its place.
+    pub fn names_cluster(&self) -> bool {
+        self.kubeconfig.is_some() || self.context().is_some()
+    }
+
+    /// How to reach the cluster.
     ///
     /// # Errors
-    /// When they were set before.
-    pub fn set(context: Option<String>, namespace: Option<String>) -> Result<()> {
-        OVERRIDES.set(Self { context, namespace }).ok().context("a context was chosen before")
+    /// When there is no usable kubeconfig, it lacks the context, or its certificate has [expired](crate::Expired).
+    pub async fn config(&self) -> Result<Config> {
+        Ok(self.named_config().await?.1)
     }
-}
 
-/// How to reach the cluster of `file`, or else that of the first place in [`KUBECONFIG_HELP`].
-///
-/// # Errors
-/// When there is no usable kubeconfig, it lacks the context, or its certificate has [expired](crate::Expired).
-pub async fn config(file: Option<&Path>) -> Result<Config> {
-    Ok(named_config(file, None).await?.1)
-}
-
-/// Like [`config`], with the name of the context. A given `context` precedes the [`Overrides`].
-///
-/// # Errors
-/// As [`config`].
-pub async fn named_config(file: Option<&Path>, context: Option<&str>) -> Result<(String, Config)> {
-    let overrides = Overrides::get();
-    let context = context.or(overrides.context.as_deref());
-    let mut found = file.map_or_else(find, read)?;
-    let (name, mut config) = if file.is_none() && found.contexts.is_empty() {
-        let of_pod = if context.is_none() { Config::incluster().ok() } else { None };
-        let Some(config) = of_pod else {
-            let advice = match cfg!(target_os = "linux") {
-                true => format!("On a server, root can use {}", OF_SERVER[0]),
-                false => format!("`litek8s kubeconfig merge` adds a copy of a server's {}", OF_SERVER[0]),
+    /// The name of the context, and its [`config`](Self::config).
+    ///
+    /// # Errors
+    /// As for [`config`](Self::config).
+    pub async fn named_config(&self) -> Result<(String, Config)> {
+        let mut found = self.kubeconfig.as_deref().map_or_else(find, read)?;
+        if self.kubeconfig.is_none() && found.contexts.is_empty() {
+            let of_pod = if self.context().is_none() { Config::incluster().ok() } else { None };
+            let Some(config) = of_pod else {
+                let advice = match cfg!(target_os = "linux") {
+                    true => format!("On a server, root can use {}", OF_SERVER[0]),
+                    false => format!("`litek8s kubeconfig merge` adds a copy of a server's {}", OF_SERVER[0]),
+                };
+                bail!("there is no usable kubeconfig: pass --kubeconfig FILE or set KUBECONFIG. {advice}")
             };
-            bail!("there is no usable kubeconfig: pass --kubeconfig FILE or set KUBECONFIG. {advice}")
-        };
-        ("in-cluster".to_owned(), config)
-    } else {
-        let name = choose_context(&found, context)?;
+            return Ok(("in-cluster".to_owned(), config));
+        }
+        let name = choose_context(&found, self.context())?;
         found.current_context = Some(name.clone());
         let config = transport::from_kubeconfig(found).await.map_err(|error| {
             anyhow!("the context {name:?} is unusable ({error}): see `kubectl config view`")
         })?;
         check_expiry(&name, &config, SystemTime::now())?;
-        (name, config)
-    };
-    if let Some(namespace) = overrides.namespace {
-        config.default_namespace = namespace;
+        Ok((name, config))
     }
-    Ok((name, config))
 }
 
 /// Empty if there is none. Whoever sets `KUBECONFIG` means that cluster, and never gets this machine's instead.

@@ -12,4 +12,4 @@ pub mod output;
 pub use advice::{advise, failure};
 pub use credentials::{Expired, NEW_KUBECONFIG, TlsFailure};
 pub use kinds::{KINDS, is_name, name_of, split_kind};
-pub use kubeconfig::{KUBECONFIG_HELP, Overrides, config, named_config};
+pub use kubeconfig::{AllNamespaces, ClientArgs};

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use litek8s_client::{Object, Selector, Source, transport};
-use litek8s_command::output::{Format, printable};
+use litek8s_command::output::printable;
 use litek8s_crds::VipAddress;
 use litek8s_crds::attachment::RouterState;
 use litek8s_kernel::{Kernel, ManagedTable, Netns};
@@ -39,15 +39,8 @@ use crate::vip::unguarded::{self, Guard};
 /// # Errors
 /// When the API or the kernel cannot be read, when this machine is not the named node, or when there is a difference.
 pub fn diff(options: DiffOptions) -> BoxFuture<'static, anyhow::Result<()>> {
-    diff_as(options, Format::Text)
-}
-
-/// Like [`diff`], in this format.
-///
-/// # Errors
-/// As [`diff`].
-pub fn diff_as(options: DiffOptions, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
+        let format = options.output.format;
         let report = compare(options).await.map_err(litek8s_command::advise)?;
         format.print(&report, &report)?;
         match report.changes.len() + usize::from(!report.port_filter_changes.is_empty()) {
@@ -101,10 +94,10 @@ impl fmt::Display for Report {
 /// A client, and the addresses of the servers.
 async fn connect(options: &DiffOptions) -> anyhow::Result<(Client, BTreeSet<IpAddr>)> {
     let source = options.source()?;
-    if matches!(source, Source::Joined(_)) && litek8s_command::Overrides::get().context.is_none() {
+    if matches!(source, Source::Joined(_)) && options.client.context().is_none() {
         return source.client().await;
     }
-    let config = litek8s_command::config(options.kubeconfig.as_deref()).await?;
+    let config = options.client.config().await?;
     let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let found = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
     Ok((transport::command_client(config)?, found.map(|server| server.ip()).collect()))

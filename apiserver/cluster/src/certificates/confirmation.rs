@@ -24,7 +24,7 @@ pub fn is_confirmed(pki: &Path, now: SystemTime) -> bool {
 }
 
 /// Confirms that it is `now`, for the server in `data_dir`.
-pub(super) fn confirm(data_dir: &Path, now: SystemTime) -> anyhow::Result<()> {
+pub fn confirm(data_dir: &Path, now: SystemTime) -> anyhow::Result<()> {
     let (ca, file) = (data_dir.join("pki/ca.crt"), data_dir.join("pki").join(FILE));
     let pem = std::fs::read_to_string(&ca).with_context(|| {
         format!(

@@ -22,7 +22,7 @@ use crate::record::{Data, Record};
 use crate::storage::newest;
 
 /// The route below the path of the servers.
-pub(super) const ROUTE: &str = ":encryption";
+pub const ROUTE: &str = ":encryption";
 const RECORD: Record = Record("litek8s-secrets-encryption");
 const GENERATION: &str = "generation";
 /// Precedes a [`Query`] and its [`Report`] on the Raft port. A member of an earlier version takes the first byte for an
@@ -43,36 +43,42 @@ struct Query {
 
 /// The answer of all routes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Survey {
+pub struct Survey {
     /// The generation that all members should have at least.
-    pub(super) generation: u64,
-    pub(super) members: Vec<Member>,
+    pub generation: u64,
+    /// All servers and witnesses.
+    pub members: Vec<Member>,
     /// The nodes that run pods. A server of 0.4.0 does not send this list.
     #[serde(default)]
-    pub(super) nodes: Vec<NodeReport>,
+    pub nodes: Vec<NodeReport>,
 }
 
+/// A server or witness in a [`Survey`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Member {
-    pub(super) name: String,
+pub struct Member {
+    /// Its name.
+    pub name: String,
     /// Absent if the member gave none; `problem` says why.
-    pub(super) report: Option<Report>,
-    pub(super) problem: Option<String>,
+    pub report: Option<Report>,
+    /// Why there is no report.
+    pub problem: Option<String>,
 }
 
 impl Member {
-    pub(super) fn has_reached(&self, generation: u64) -> bool {
+    /// Whether all its files are encrypted with a key of at least this generation.
+    pub fn has_reached(&self, generation: u64) -> bool {
         self.report.as_ref().is_some_and(|report| report.complete && report.generation >= generation)
     }
 }
 
 impl Survey {
-    pub(super) fn is_complete(&self) -> bool {
+    /// Whether all members have reached the generation.
+    pub fn is_complete(&self) -> bool {
         self.members.iter().all(|member| member.has_reached(self.generation))
     }
 
     /// Whether a member does not encrypt, and was never asked to.
-    pub(super) fn is_off(&self) -> bool {
+    pub fn is_off(&self) -> bool {
         let mut reports = self.members.iter().filter_map(|member| member.report.as_ref());
         self.generation == 0 && reports.any(|report| report.generation == 0)
     }

@@ -1,5 +1,4 @@
-//! Where each machine's key is, and so what its disk reveals if it is stolen. Members report on their stores, and agents in
-//! their Nodes' condition `SecretsEncrypted`. Nothing is said to be safe that its machine has not reported.
+//! Where each node's key is, as its agent reports in the Node's condition `SecretsEncrypted`.
 //!
 //! # Reasons: Nodes
 //!
@@ -7,24 +6,21 @@
 //!   on its disk.
 //! - `NotSaved`, `KeyUnavailable`: The node saves no Secrets, or cannot get their key.
 
-use litek8s_command::output::columns;
 use litek8s_store::{GroupResource, View};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Report;
-
 const CONDITION: &str = "SecretsEncrypted";
-/// The reason of a node that encrypts with the key of its machine's server.
-const SERVER_KEY: &str = "ServerKey";
 
 /// What a Node says about the Secrets that it saves for its pods.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct NodeReport {
-    pub(super) name: String,
-    /// Those of the condition. They are empty if the Node lacks it.
-    pub(super) reason: String,
-    message: String,
+pub struct NodeReport {
+    /// The name of the Node.
+    pub name: String,
+    /// The reason of the condition. It is empty if the Node lacks the condition.
+    pub reason: String,
+    /// The message of the condition, which says where the key is.
+    pub message: String,
 }
 
 impl NodeReport {
@@ -46,48 +42,6 @@ impl NodeReport {
         let name = node["metadata"]["name"].as_str()?.to_owned();
         Some(Self { name, reason: text("reason"), message: text("message") })
     }
-
-    fn row(&self, name: String) -> [String; 3] {
-        let reveals = match self.reason.as_str() {
-            "Tpm" | "NotSaved" | "KeyUnavailable" => "no Secret",
-            "KeyOnDisk" | "" => "its pods' Secrets",
-            _ => "unknown",
-        };
-        let key = match self.reason.as_str() {
-            "" => "not reported: upgrade its agent, which may save Secrets in plain text",
-            _ => self.message.trim_start_matches("the key is "),
-        };
-        [name, reveals.to_owned(), key.to_owned()]
-    }
-}
-
-fn member_row(name: &str, report: Option<&Report>) -> [String; 3] {
-    let (reveals, key) = match report {
-        Some(report) if report.generation == 0 => ("all Secrets", "none yet".to_owned()),
-        Some(Report { key_file, is_key_apart: Some(false), .. }) => {
-            ("all Secrets", format!("in {key_file}, beside the data"))
-        }
-        Some(Report { key_file, is_key_apart: Some(true), complete, set_aside, .. }) => {
-            // What was not rewritten may be from before the encryption.
-            let is_safe = *complete && set_aside.is_empty();
-            let reveals = if is_safe { "no Secret, unless it has the key" } else { "perhaps older Secrets" };
-            (reveals, format!("in {key_file}, on another file system"))
-        }
-        Some(Report { is_key_apart: None, .. }) | None => ("unknown", "not reported".to_owned()),
-    };
-    [name.to_owned(), reveals.to_owned(), key]
-}
-
-/// A row for each key. A server's own node has none, because it uses the server's key.
-pub(super) fn table(members: &[(&str, Option<&Report>)], nodes: &[NodeReport]) -> String {
-    let of_nodes = nodes.iter().filter_map(|node| {
-        if members.iter().all(|(name, _)| *name != node.name) {
-            return Some(node.row(node.name.clone()));
-        }
-        (node.reason != SERVER_KEY).then(|| node.row(format!("{} (agent)", node.name)))
-    });
-    let rows = members.iter().map(|(name, report)| member_row(name, *report)).chain(of_nodes);
-    columns(["MACHINE", "A STOLEN DISK REVEALS", "KEY"], rows)
 }
 
 #[cfg(test)]
@@ -97,50 +51,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_called_safe_only_if_its_machine_has_said_so() {
-        let node = |(name, runtime, reason): (&str, &str, &str)| {
-            let type_ = if reason.is_empty() { "Ready" } else { CONDITION };
-            let conditions = json!([{"type": type_, "reason": reason, "message": "the key is somewhere"}]);
+    fn only_a_node_that_runs_pods_with_our_agent_has_a_report() {
+        for (runtime, type_, expected) in [
+            ("crun", CONDITION, Some("Tpm")),
+            ("crun", "Ready", Some("")),
+            ("none", "Ready", None),
+            ("containerd://2", "Ready", None),
+        ] {
+            let conditions = json!([{"type": type_, "reason": "Tpm"}]);
             let status = json!({"nodeInfo": {"containerRuntimeVersion": runtime}, "conditions": conditions});
-            NodeReport::of(&json!({"metadata": {"name": name}, "status": status}))
-        };
-        let nodes = [
-            ("beside", "crun", "ServerKey"),
-            ("moved", "crun", "KeyOnDisk"),
-            ("sealed", "crun", "Tpm"),
-            ("old", "crun", ""),
-            ("idle", "none", ""),
-            ("upstream", "containerd://2", ""),
-        ];
-        let report = |is_key_apart, complete| Report {
-            generation: 1,
-            key_file: "/k".to_owned(),
-            is_key_apart,
-            complete,
-            ..Report::default()
-        };
-        let reports = [
-            ("beside", report(Some(false), true)),
-            ("moved", report(Some(true), true)),
-            ("busy", report(Some(true), false)),
-            ("older", report(None, true)),
-            ("plain", Report::default()),
-        ];
-        let members = Vec::from_iter(reports.iter().map(|(name, report)| (*name, Some(report))));
-        let table = table(&members, &Vec::from_iter(nodes.into_iter().filter_map(node)));
-        let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
-        assert_eq!(
-            Vec::from_iter(table.lines().skip(1).map(words)),
-            [
-                "beside all Secrets in /k, beside the data",
-                "moved no Secret, unless it has the key in /k, on another file system",
-                "busy perhaps older Secrets in /k, on another file system",
-                "older unknown not reported",
-                "plain all Secrets none yet",
-                "moved (agent) its pods' Secrets somewhere",
-                "sealed no Secret somewhere",
-                "old its pods' Secrets not reported: upgrade its agent, which may save Secrets in plain text",
-            ]
-        );
+            let report = NodeReport::of(&json!({"metadata": {"name": "a"}, "status": status}));
+            assert_eq!(report.map(|it| it.reason).as_deref(), expected, "{runtime}, {type_}");
+        }
     }
 }

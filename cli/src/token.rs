@@ -7,19 +7,19 @@ use clap::{Subcommand, ValueEnum};
 use futures::future::BoxFuture;
 use http::Method;
 use jiff::{Span, SpanRelativeTo};
-use litek8s_command::output::Format;
+use litek8s_cluster::join_tokens::{Creation, ROTATE, Rotation, TOKENS, id_of};
+use litek8s_cluster::protocol::SERVERS_PATH;
+use litek8s_command::output::{Output, columns};
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::println;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Creation, ROTATE, Rotation, TOKENS, id_of};
-use crate::command::{Asking, columns};
-use crate::protocol::SERVERS_PATH;
+use crate::asking::Asking;
 
 /// The subcommands of `litek8s token`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum TokenCommand {
+pub enum Command {
     /// Create and print a token that lets nodes join until it expires
     Create {
         /// How long the token is valid, for example 30m, 12h or 7d; 0 means that it never expires
@@ -31,12 +31,18 @@ pub enum TokenCommand {
         /// Whom to ask.
         #[command(flatten)]
         asking: Asking,
+        /// How to print.
+        #[command(flatten)]
+        output: Output,
     },
     /// List the valid tokens from `litek8s token create`, without their secrets
     List {
         /// Whom to ask.
         #[command(flatten)]
         asking: Asking,
+        /// How to print.
+        #[command(flatten)]
+        output: Output,
     },
     /// Delete a token from `litek8s token create`. Nodes that joined with it stay in the cluster
     Delete {
@@ -73,25 +79,22 @@ struct Created {
     description: String,
 }
 
-impl TokenCommand {
+impl Command {
     /// Carries the command out, and prints its result.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
-        self.run_as(Format::Text)
-    }
-
-    /// Like [`run`](Self::run); `create` and `list` print in the given format.
-    pub fn run_as(self, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             let path = format!("{SERVERS_PATH}/{TOKENS}");
             match self {
-                Self::Create { ttl, description, asking } => {
+                Self::Create { ttl, description, asking, output } => {
                     litek8s_daemon::gitignore::add_stdout()?;
                     let body = json!(Creation { ttl_seconds: ttl, description });
                     let answer = asking.ask_with(Method::POST, &path, Some(&body)).await?;
                     let token = answer["token"].as_str().context("the server sent no token")?;
-                    format.print(format!("{token}\n"), &json!({"token": token, "id": id_in(token)?}))?;
+                    output
+                        .format
+                        .print(format!("{token}\n"), &json!({"token": token, "id": id_in(token)?}))?;
                 }
-                Self::List { asking } => {
+                Self::List { asking, output } => {
                     let all: BTreeMap<String, Created> =
                         serde_json::from_value(asking.ask(Method::GET, &path).await?)?;
                     let item = |(id, token): (&String, &Created)| json!({"id": id, "expires": token.expires, "description": token.description});
@@ -99,7 +102,7 @@ impl TokenCommand {
                     let rows = all.into_iter().map(|(id, Created { expires, description })| {
                         [id, expires.unwrap_or_else(|| "never".to_owned()), description]
                     });
-                    format.print(columns(["ID", "EXPIRES", "DESCRIPTION"], rows), &json)?;
+                    output.format.print(columns(["ID", "EXPIRES", "DESCRIPTION"], rows), &json)?;
                 }
                 Self::Delete { id, asking } => {
                     let id = id_in(&id)?;

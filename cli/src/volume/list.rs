@@ -2,11 +2,20 @@
 
 use kube::Client;
 use litek8s_client::local_volumes;
-use litek8s_command::output::{Format, columns, describe_size};
+use litek8s_command::AllNamespaces;
+use litek8s_command::output::{Output, columns, describe_size};
 use litek8s_daemon::errln;
 
+use super::other::{self, Other};
 use crate::inventory::{self, Volume};
-use crate::other::{self, Other};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct List {
+    #[command(flatten)]
+    _all_namespaces: AllNamespaces,
+    #[command(flatten)]
+    output: Output,
+}
 
 #[derive(serde::Serialize)]
 #[serde(untagged)]
@@ -15,32 +24,36 @@ enum Row {
     Other(Other),
 }
 
-pub(crate) async fn print(client: &Client, format: Format) -> anyhow::Result<()> {
-    let (own, others) = match tokio::try_join!(
-        inventory::read(client, local_volumes::PATH),
-        other::read(client)
-    ) {
-        Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 403) => {
-            let claims = other::read_claims(client).await?;
-            errln!(
-                "warning: showing only the PVCs in the namespace {}; to see their nodes and usage, \
+impl List {
+    /// Prints the volumes of `namespace`, or else all.
+    pub(super) async fn run(self, client: &Client, namespace: Option<&str>) -> anyhow::Result<()> {
+        let (own, others) = match tokio::try_join!(
+            inventory::read(client, local_volumes::PATH),
+            other::read(client)
+        ) {
+            Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 403) =>
+            {
+                let claims = other::read_claims(client).await?;
+                errln!(
+                    "warning: showing only the PVCs in the namespace {}; to see their nodes and usage, \
                  you need permission to list all nodes, PersistentVolumes and PVCs",
-                client.default_namespace()
-            );
-            (Vec::new(), claims)
+                    client.default_namespace()
+                );
+                (Vec::new(), claims)
+            }
+            all => all?,
+        };
+        let mut volumes: Vec<Row> =
+            own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
+        if let Some(namespace) = namespace {
+            volumes.retain(|row| {
+                let (Row::LocalPath(Volume { claim, .. }) | Row::Other(Other { claim, .. })) = row;
+                claim.as_ref().is_some_and(|claim| claim.starts_with(&format!("{namespace}/")))
+            });
         }
-        all => all?,
-    };
-    let mut volumes: Vec<Row> =
-        own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
-    if let Some(namespace) = litek8s_command::Overrides::get().namespace {
-        volumes.retain(|row| {
-            let (Row::LocalPath(Volume { claim, .. }) | Row::Other(Other { claim, .. })) = row;
-            claim.as_ref().is_some_and(|claim| claim.starts_with(&format!("{namespace}/")))
-        });
+        let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "FREE", "VOLUME", "FOLDER"];
+        Ok(self.output.format.print(columns(head, volumes.iter().map(row)), &volumes)?)
     }
-    let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "FREE", "VOLUME", "FOLDER"];
-    Ok(format.print(columns(head, volumes.iter().map(row)), &volumes)?)
 }
 
 fn row(row: &Row) -> [String; 8] {

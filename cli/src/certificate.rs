@@ -8,26 +8,29 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
-use litek8s_command::output::Format;
+use litek8s_cluster::certificates::{CERTIFICATES, Change, Holder, Report, Row, confirmation};
+use litek8s_cluster::protocol::SERVERS_PATH;
+use litek8s_command::output::{Format, Output, columns};
 use litek8s_daemon::println;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{CERTIFICATES, Change, Holder, Report, Row, confirmation};
-use crate::command::{Asking, columns};
-use crate::protocol::SERVERS_PATH;
+use crate::asking::Asking;
 
 const POLL: Duration = Duration::from_secs(1);
 
 /// The subcommands of `litek8s certificate`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum CertificateCommand {
+pub enum Command {
     /// Show when the certificates of CAs, servers and nodes expire. Fails if any has expired or
     /// expires within 30 days
     Check {
         /// Whom to ask.
         #[command(flatten)]
         asking: Asking,
+        /// How to print.
+        #[command(flatten)]
+        output: Output,
     },
     /// Issue new keys, certificates and an admin.kubeconfig on every server. The old certificates
     /// stay valid
@@ -76,17 +79,12 @@ pub struct Waiting {
     asking: Asking,
 }
 
-impl CertificateCommand {
+impl Command {
     /// Carries the command out, and prints its progress.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
-        self.run_as(Format::Text)
-    }
-
-    /// Like [`run`](Self::run); `check` prints in the given format.
-    pub fn run_as(self, format: Format) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             match self {
-                Self::Check { asking } => return check(&ask(&asking, None).await?, format),
+                Self::Check { asking, output } => return check(&ask(&asking, None).await?, output.format),
                 Self::Rotate { waiting } => {
                     waiting.apply(&Change::Rotate, &[Holder::Server]).await?;
                     println!("all servers have new certificates");

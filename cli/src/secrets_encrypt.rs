@@ -1,31 +1,39 @@
 //! `litek8s secrets-encrypt status` and `rotate`. The cluster does the work, and goes on with it if the command
 //! is interrupted.
 
+mod exposure;
+
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 use http::Method;
-use litek8s_command::output::{Format, align};
+use litek8s_cluster::encryption::{Member, ROUTE, Report, Survey};
+use litek8s_cluster::protocol::SERVERS_PATH;
+use litek8s_command::output::{Output, align};
 use litek8s_daemon::outln;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::{Member, ROUTE, Survey};
-use super::{Report, exposure};
-use crate::command::Asking;
-use crate::protocol::SERVERS_PATH;
+use crate::asking::Asking;
 
 /// How often the members are asked for their progress.
 const POLL: Duration = Duration::from_secs(1);
 
 /// The subcommands of `litek8s secrets-encrypt`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum SecretsEncrypt {
+pub enum Command {
     /// Show whether Secrets are encrypted, where each machine's key is, and what its disk would
     /// reveal if it were stolen
-    Status(Asking),
+    Status {
+        /// Whom to ask.
+        #[command(flatten)]
+        asking: Asking,
+        /// How to print.
+        #[command(flatten)]
+        output: Output,
+    },
     /// Give each server and witness a new encryption key, and remove all data encrypted with the
     /// old keys
     Rotate(Change),
@@ -36,36 +44,23 @@ pub enum SecretsEncrypt {
 pub struct Change {
     /// How long to wait for all members, in seconds; the operation continues after a timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = litek8s_daemon::duration::seconds::<u32>)]
-    pub timeout: u32,
-    /// Whom to ask.
+    timeout: u32,
     #[command(flatten)]
-    pub asking: Asking,
+    asking: Asking,
 }
 
-impl SecretsEncrypt {
+impl Command {
     /// Runs the subcommand.
     ///
     /// # Errors
     /// When the server refuses, or not all members have finished by the timeout or at `shutdown`.
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
-        self.run_as(Format::Text, shutdown)
-    }
-
-    /// Like [`run`](Self::run); `status` prints in the given format.
-    ///
-    /// # Errors
-    /// As for [`run`](Self::run).
-    pub fn run_as(
-        self,
-        format: Format,
-        shutdown: CancellationToken,
-    ) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             let running = async {
                 match self {
-                    Self::Status(asking) => {
+                    Self::Status { asking, output } => {
                         let survey = ask(&asking, Method::GET, "").await?;
-                        Ok(format.print(status(&survey), &survey)?)
+                        Ok(output.format.print(status(&survey), &survey)?)
                     }
                     Self::Rotate(change) => change.run().await,
                 }

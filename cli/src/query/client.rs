@@ -1,17 +1,16 @@
 //! Requests to the query API, and what to tell the user when they fail.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use http::{Request, StatusCode};
 use kube::client::Body;
 use litek8s_client::transport;
-use litek8s_command::{advise, failure};
+use litek8s_command::{ClientArgs, advise, failure};
+use litek8s_monitoring::API_PATH;
 use serde_json::Value;
 
 use super::printable;
-use crate::API_PATH;
 
 /// Longer than a server works on a query.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,8 +21,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) async fn new(kubeconfig: Option<&Path>) -> anyhow::Result<Self> {
-        let mut config = litek8s_command::config(kubeconfig).await?;
+    pub(super) async fn new(args: &ClientArgs) -> anyhow::Result<Self> {
+        let mut config = args.config().await?;
         // A query that took too long would take too long again.
         config.default_retry = false;
         config.read_timeout = Some(TIMEOUT);

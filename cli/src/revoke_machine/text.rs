@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Machine, Report, Revocation, Stage};
+use litek8s_cluster::revocation::{Machine, Report, Revocation, Stage};
 
 /// What is left to the owner after the servers' keys were replaced.
 const AFTER_ALL_KEYS: [&str; 6] = [

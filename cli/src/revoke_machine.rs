@@ -1,4 +1,6 @@
-//! The command line of `litek8s revoke-machine`. It shows the plan, starts it with one write, and then only watches.
+//! `litek8s revoke-machine`. It shows the plan, starts it with one write, and then only watches.
+
+mod text;
 
 use std::time::Duration;
 
@@ -6,13 +8,13 @@ use anyhow::{Context, bail};
 use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
+use litek8s_cluster::revocation::{PATH, Report, Request, Stage};
 use litek8s_daemon::duration::seconds;
 use litek8s_daemon::outln;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{PATH, Report, Request, Stage, text};
-use crate::command::Asking;
+use crate::asking::Asking;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long failed requests are not reported. On a server, the command's own credentials are replaced within that time.
@@ -20,7 +22,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
 /// Flags of `litek8s revoke-machine`.
 #[derive(Debug, Clone, Args)]
-pub struct RevokeMachine {
+pub struct Command {
     /// The servers, witnesses and nodes that were lost or stolen. Without a name, the command shows
     /// the last revocation
     #[arg(value_name = "NAME")]
@@ -46,7 +48,7 @@ pub struct RevokeMachine {
     asking: Asking,
 }
 
-impl RevokeMachine {
+impl Command {
     /// Carries the command out, and prints its progress.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {

@@ -7,14 +7,14 @@ mod table;
 mod unit;
 
 use std::io::IsTerminal;
-use std::path::PathBuf;
 
 use futures::future::BoxFuture;
+use litek8s_command::ClientArgs;
 use litek8s_command::output::{Format, Output, print_json, print_styled, printable};
 use litek8s_daemon::errln;
+use litek8s_monitoring::INTERVAL;
 use litek8s_promql::parse_duration;
 
-use crate::collector::INTERVAL;
 use client::Client;
 use plot::Terminal;
 use result::QueryResult;
@@ -25,7 +25,7 @@ const DEFAULT_STEPS: i64 = 240;
 
 /// Flags of `litek8s query`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct QueryCommand {
+pub struct Command {
     /// The query, such as 'rate(node_cpu_usage_seconds_total[1m])'
     #[arg(value_name = "PROMQL")]
     query: String,
@@ -38,8 +38,8 @@ pub struct QueryCommand {
     /// The time to query, or the end of the range, as Unix time or RFC 3339; now by default
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
-    #[arg(long, value_name = "FILE", help = litek8s_command::KUBECONFIG_HELP)]
-    kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
     #[command(flatten)]
     output: Output,
 }
@@ -48,14 +48,14 @@ fn duration(text: &str) -> Result<i64, &'static str> {
     parse_duration(text).ok_or("expected a duration such as 90s, 30m or 1h30m")
 }
 
-impl QueryCommand {
+impl Command {
     /// Runs the command.
     ///
     /// # Errors
     /// When no server answers, or the server refuses the user or the query.
     pub fn run(self) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let answer = self.ask(&Client::new(self.kubeconfig.as_deref()).await?).await?;
+            let answer = self.ask(&Client::new(&self.client).await?).await?;
             if self.output.format == Format::Json {
                 return Ok(print_json(&answer)?);
             }
