@@ -20,6 +20,7 @@ mod claim_args;
 mod generations;
 mod interrupt;
 mod inventory;
+mod progress;
 mod repository;
 mod transfer;
 

@@ -5,6 +5,5 @@ pub(crate) mod catalog;
 pub(crate) mod credentials;
 pub(crate) mod damage;
 pub(crate) mod jobs;
-pub(crate) mod progress;
 pub(crate) mod recovery_file;
 pub(crate) mod time;

@@ -2,8 +2,8 @@
 //! end at any point, and be run again or cancelled from any machine.
 
 mod copy;
+mod copy_meter;
 mod direct;
-mod meter;
 mod pods;
 mod rebind;
 pub(crate) mod replace;

@@ -16,8 +16,8 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::bind::Claim;
+use crate::progress::{Meter, describe};
 use crate::repository::jobs;
-use crate::repository::progress::{Meter, describe};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SERVER: &str = "the server";

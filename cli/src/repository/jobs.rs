@@ -16,8 +16,8 @@ use litek8s_protocol::local_path::DIRECTORY;
 use litek8s_protocol::peer::{GRANT_PATH, Grant, Purpose, Ticket};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::progress::{Meter, describe};
 use crate::agent::{self, Unsupported};
+use crate::progress::{Meter, describe};
 
 /// How long a server or a node that is working for the command may stay silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -8,7 +8,7 @@ use kube::client::Body;
 use litek8s_daemon::message::readable;
 use litek8s_protocol::local_path::transfer::{Progress, RECEIVE_PATH, SEND_PATH};
 
-use super::meter::Meter;
+use super::copy_meter::CopyMeter;
 use super::volume::Volume;
 use crate::agent;
 use crate::bind::Claim;
@@ -29,7 +29,7 @@ pub(super) async fn run(client: &Client, volume: &Volume, claim: &Claim) -> Resu
 }
 
 async fn follow(mut lines: Body) -> Result<()> {
-    let (mut meter, mut pending) = (Meter::new(), Vec::<u8>::new());
+    let (mut meter, mut pending) = (CopyMeter::new(), Vec::<u8>::new());
     while let Some(frame) = lines.frame().await {
         let frame = frame.map_err(|error| anyhow!("the connection to one of the nodes broke ({error})"))?;
         pending.extend_from_slice(&frame.into_data().unwrap_or_default());

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::meter::Meter;
+use super::copy_meter::CopyMeter;
 use super::pods;
 use super::volume::Volume;
 use crate::agent::{self, Unsupported};
@@ -96,7 +96,7 @@ impl<'a> Direct<'a> {
         let limit = if matches!(step, Step::Ahead(_)) { AHEAD_TIMEOUT } else { SHORT_TIMEOUT };
         let is_paused = matches!(step, Step::Last(_) | Step::Publish(_));
         self.request.step = step;
-        let (mut meter, mut failing_since) = (Meter::new(), None::<Instant>);
+        let (mut meter, mut failing_since) = (CopyMeter::new(), None::<Instant>);
         loop {
             let began = Instant::now();
             let Err(error) = self.attempt(&mut meter).await else { return Ok(()) };
@@ -117,7 +117,7 @@ impl<'a> Direct<'a> {
         }
     }
 
-    async fn attempt(&mut self, meter: &mut Meter) -> Result<()> {
+    async fn attempt(&mut self, meter: &mut CopyMeter) -> Result<()> {
         if self.request.ticket.token.is_empty() {
             self.request.ticket = call(self.client, &self.source, GRANT_PATH, &self.grant).await?;
         }

@@ -15,7 +15,7 @@ use litek8s_protocol::backup::files::{self, Action, Entry, Event, Kind, Paths};
 use tempfile::NamedTempFile;
 
 use super::Selection;
-use crate::repository::progress::Meter;
+use crate::progress::Meter;
 use crate::restore::consent::Consent;
 use crate::restore::{count_files, indented};
 

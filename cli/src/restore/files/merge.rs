@@ -9,7 +9,7 @@ use litek8s_protocol::local_path::transfer::Location;
 
 use super::Selection;
 use crate::bind::Claim;
-use crate::repository::progress::{Meter, describe};
+use crate::progress::{Meter, describe};
 use crate::restore::consent::Consent;
 use crate::restore::points::Kind;
 use crate::restore::{count_files, indented};

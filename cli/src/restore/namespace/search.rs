@@ -19,10 +19,10 @@ use litek8s_protocol::backup::snapshot::SERVER_PATH;
 use tokio::task::spawn_blocking;
 
 use super::object::Saved;
+use crate::progress::{self, Meter};
 use crate::repository::catalog::{Catalog, Choice, describe};
 use crate::repository::credentials;
 use crate::repository::jobs::{self, Jobs};
-use crate::repository::progress::{self, Meter};
 use crate::repository::recovery_file::{RecoveryFile, passphrase_in};
 use crate::restore::files::Answer;
 

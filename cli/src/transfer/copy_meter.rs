@@ -1,33 +1,25 @@
-//! Shows the progress of a copy on standard error: on a terminal in one line.
+//! Describes the progress of a volume's copy, for the [`Meter`].
 
-use std::io::IsTerminal;
-use std::time::{Duration, Instant};
-
-use litek8s_command::output::{describe_size, printable};
-use litek8s_daemon::errln;
-use litek8s_daemon::{eprint, eprintln};
+use litek8s_command::output::describe_size;
 use litek8s_protocol::local_path::transfer::{Progress, PullStatus, Step};
 
-/// Between two lines of progress, unless they go to a terminal.
-const LOG_INTERVAL: Duration = Duration::from_secs(5);
+use crate::progress::Meter;
 
-pub(super) struct Meter {
-    started: Instant,
-    shown: Option<Instant>,
+pub(super) struct CopyMeter {
+    meter: Meter,
     /// The content that has crossed the network since the start.
     sent: u64,
-    last_note: String,
 }
 
-impl Meter {
+impl CopyMeter {
     pub(super) fn new() -> Self {
-        Self { started: Instant::now(), shown: None, sent: 0, last_note: String::new() }
+        Self { meter: Meter::new(), sent: 0 }
     }
 
     /// Of a copy that passes through this command.
     pub(super) fn show(&mut self, progress: &Progress) {
         self.sent = progress.copied_bytes;
-        self.print(&self.describe(progress), progress.result.is_some());
+        self.print(self.describe(progress), progress.result.is_some());
     }
 
     /// Of a copy from node to node, which has `sent` more since the last call.
@@ -43,39 +35,22 @@ impl Meter {
         };
         if is_last || matches!(step, Step::Ahead(_)) {
             let phase = if is_last { "last changes" } else { "ahead" };
-            self.print(&format!("{phase}: {text}"), progress.result.is_some());
+            self.print(format!("{phase}: {text}"), progress.result.is_some());
         }
     }
 
-    /// Prints a line that stays, unless it repeats the last such.
+    /// Prints a line that stays.
     pub(super) fn note(&mut self, text: String) {
-        if text != self.last_note {
-            self.end_line();
-            errln!("{text}");
-            self.last_note = text;
-        }
+        self.meter.note(text);
     }
 
-    fn print(&mut self, text: &str, is_final: bool) {
-        if std::io::stderr().is_terminal() {
-            eprint!("\r{}\x1b[K", printable(text));
-        } else if is_final || self.shown.is_none_or(|shown| shown.elapsed() >= LOG_INTERVAL) {
-            errln!("{text}");
-        } else {
-            return;
-        }
-        self.shown = Some(Instant::now());
-    }
-
-    fn end_line(&mut self) {
-        if self.shown.take().is_some() && std::io::stderr().is_terminal() {
-            eprintln!();
-        }
+    fn print(&mut self, text: String, is_final: bool) {
+        if is_final { self.meter.note(text) } else { self.meter.show(&text) }
     }
 
     fn describe(&self, progress: &Progress) -> String {
         let (&Progress { total_bytes, copied_bytes, verified_bytes, .. }, elapsed) =
-            (progress, self.started.elapsed());
+            (progress, self.meter.elapsed());
         let share = |done: u64, all: u64| {
             let all = all.max(done).max(1);
             format!(
@@ -96,11 +71,5 @@ impl Meter {
         } else {
             "measuring the volume".to_owned()
         }
-    }
-}
-
-impl Drop for Meter {
-    fn drop(&mut self) {
-        self.end_line();
     }
 }

@@ -1,41 +1,53 @@
 //! Progress on standard error: on a terminal in one line that is erased at the end, elsewhere in a line now and then.
 
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use indicatif::{ProgressBar, ProgressStyle};
 use litek8s_command::output::{describe_size, printable};
-use litek8s_daemon::eprint;
 use litek8s_daemon::errln;
 use litek8s_protocol::backup::Phase;
 
+/// The time between two lines of progress that do not go to a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Shows the progress of one job until it is dropped.
 pub(crate) struct Meter {
-    started: Instant,
+    bar: ProgressBar,
     logged: Instant,
+    last_note: String,
 }
 
 impl Meter {
     pub(crate) fn new() -> Self {
-        Self { started: Instant::now(), logged: Instant::now() }
+        #[expect(clippy::expect_used, reason = "the template is a constant")]
+        let style = ProgressStyle::with_template("{wide_msg}").expect("the template is valid");
+        Self {
+            bar: ProgressBar::no_length().with_style(style),
+            logged: Instant::now(),
+            last_note: String::new(),
+        }
     }
 
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.bar.elapsed()
+    }
+
+    /// Replaces the line of progress.
     pub(crate) fn show(&mut self, text: &str) {
-        let line = format!("[{} s] {}", self.started.elapsed().as_secs(), printable(text));
-        if std::io::stderr().is_terminal() {
-            // Without wrapping (DECAWM), or a long line could not be overwritten.
-            eprint!("\x1b[K\x1b[?7l{line}\x1b[?7h\r");
+        let line = format!("[{} s] {}", self.elapsed().as_secs(), printable(text));
+        if !self.bar.is_hidden() {
+            self.bar.set_message(line);
         } else if self.logged.elapsed() >= LOG_INTERVAL {
             errln!("{line}");
             self.logged = Instant::now();
         }
     }
-}
 
-impl Drop for Meter {
-    fn drop(&mut self) {
-        if std::io::stderr().is_terminal() {
-            eprint!("\x1b[K");
+    /// Prints a line that stays, unless it repeats the previous one.
+    pub(crate) fn note(&mut self, text: String) {
+        if text != self.last_note {
+            self.bar.suspend(|| errln!("{text}"));
+            self.last_note = text;
         }
     }
 }
