@@ -84,7 +84,7 @@ async fn forward(api: &Api, status: &ReplicaStatus, heartbeat: &Heartbeat) -> Re
     let mut leadership = api.replica.leadership();
     tokio::select! {
         answer = timeout(FORWARD_TIMEOUT, peers.forward_heartbeat(leader, heartbeat.to_path())) => {
-            answer.unwrap_or_else(|_| Err("the leader does not answer".to_owned()))
+            answer.map_err(|_| "the leader does not answer")?.map_err(|error| error.to_string())
         }
         // A write waits for the next leader.
         () = async { drop(leadership.wait_for(|now| *now != status.leadership).await) } => {

@@ -28,11 +28,11 @@ impl server::Handler for Routes {
     }
 
     fn scrapes(&self) -> BoxFuture<'_, Result<Bytes, String>> {
-        self.0.scrapes()
+        self.0.scrapes().map_err(|error| error.to_string()).boxed()
     }
 
     fn scrapes_since(&self, base: u64) -> BoxFuture<'_, Result<Bytes, String>> {
-        self.0.scrapes_since(base)
+        self.0.scrapes_since(base).map_err(|error| error.to_string()).boxed()
     }
 }
 

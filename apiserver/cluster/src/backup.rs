@@ -27,7 +27,7 @@ use litek8s_raft::{Opened, Replica};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_key::{CERTIFICATES, ClusterKey};
-use crate::shared::Shared;
+use crate::shared::{Shared, SharedFileError};
 use sealed::{Key, Opening, Sealing};
 
 const MAGIC: &[u8; 8] = b"lk8sbkup";
@@ -45,16 +45,35 @@ struct Head {
     files: BTreeMap<String, String>,
 }
 
+/// Why a server cannot provide the content of a backup now.
+#[derive(Debug, thiserror::Error)]
+pub enum ContentError {
+    /// The store has no current snapshot, for example because there is no quorum.
+    #[error(transparent)]
+    Store(Box<dyn std::error::Error + Send + Sync>),
+    /// The cluster's key cannot be read.
+    #[error(transparent)]
+    Key(io::Error),
+    /// This server does not have the key that seals the records in the store.
+    #[error("{}", .0.message)]
+    OutdatedKey(Box<litek8s_machinery::status::Status>),
+    /// One of the other shared files cannot be read.
+    #[error(transparent)]
+    File(#[from] SharedFileError),
+    /// The shared files cannot be encoded.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
 /// The content of a backup of everything that was acknowledged before this call. The snapshot is read from the disk as
 /// the caller reads it.
-///
-/// # Errors
-/// A description of why there is none.
-pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read + Send>, String> {
-    let key = ClusterKey::read(&shared.data_dir).map_err(|error| error.to_string())?;
-    let (snapshot, head) = (replica.export().await?, head(shared)?);
+pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read + Send>, ContentError> {
+    let key = ClusterKey::read(&shared.data_dir).map_err(ContentError::Key)?;
+    let snapshot = replica.export().await.map_err(|error| ContentError::Store(error.into()))?;
+    let head = head(shared)?;
     // The key among the files has to open the records in the snapshot.
-    key.check_current(&CERTIFICATES.read(&replica.view())).map_err(|status| status.message)?;
+    key.check_current(&CERTIFICATES.read(&replica.view()))
+        .map_err(|status| ContentError::OutdatedKey(status.into()))?;
     Ok(Box::new(Cursor::new(head).chain(snapshot)))
 }
 
@@ -70,7 +89,7 @@ pub async fn temporary(
 ) -> anyhow::Result<(File, u64)> {
     let has_room = replica.disk_status().headroom.is_none_or(|bytes| bytes > replica.snapshot_size());
     ensure!(has_room, "the disk of {} is nearly full: free up some space", shared.data_dir.display());
-    let mut content = content(replica, shared).await.map_err(anyhow::Error::msg)?;
+    let mut content = content(replica, shared).await?;
     let (head, directory) = (new_header()?, shared.data_dir.clone());
     let write = move || {
         let path = directory.join(format!("backup-{}", BASE64_URL_SAFE_NO_PAD.encode(&head[12..])));
@@ -92,8 +111,8 @@ pub async fn temporary(
 }
 
 /// The first line of the content.
-pub(crate) fn head(shared: &Shared) -> Result<Vec<u8>, String> {
-    let mut head = serde_json::to_vec(&Head { files: shared.read()? }).map_err(|error| error.to_string())?;
+pub(crate) fn head(shared: &Shared) -> Result<Vec<u8>, ContentError> {
+    let mut head = serde_json::to_vec(&Head { files: shared.read()? })?;
     head.push(b'\n');
     Ok(head)
 }

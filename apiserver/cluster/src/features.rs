@@ -163,22 +163,23 @@ pub async fn activate(replica: &Replica, now: Timestamp, feature: Feature) -> Re
         .await
 }
 
-/// Checks that a version with the features in `list` can be a member. The error says what to do.
-pub fn check(view: &View, list: &str, witness: bool) -> Result<(), String> {
+/// The active features of the cluster that a version lacks.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster uses {}, which this version of litek8s lacks: install the version that the servers run", .0.join(", "))]
+pub struct MissingFeatures(pub Vec<String>);
+
+/// Checks that a version with the features in `list` can be a member.
+pub fn check(view: &View, list: &str, witness: bool) -> Result<(), MissingFeatures> {
     let concerns = |name: &&str| !witness || KNOWN.iter().any(|known| known.name == *name && known.witnesses);
     let record = RECORD.read(view);
     let lacking =
         names(record.get(ACTIVE)).filter(concerns).filter(|name| !list.split(',').any(|own| own == *name));
-    match lacking.collect::<Vec<_>>().join(", ") {
-        lacking if lacking.is_empty() => Ok(()),
-        lacking => Err(format!(
-            "the cluster uses {lacking}, which this version of litek8s lacks: install the version that the servers run"
-        )),
-    }
+    let lacking = Vec::from_iter(lacking.map(str::to_owned));
+    if lacking.is_empty() { Ok(()) } else { Err(MissingFeatures(lacking)) }
 }
 
 /// Checks that this version understands all that the cluster uses.
-pub fn check_own(view: &View) -> Result<(), String> {
+pub fn check_own(view: &View) -> Result<(), MissingFeatures> {
     check(view, &known(), false)
 }
 

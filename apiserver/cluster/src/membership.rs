@@ -15,6 +15,17 @@ use crate::storage::{fresh, put};
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "litek8s-servers";
 
+/// Why the wanted members cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum MembersError {
+    /// The ConfigMap is not valid JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The entry of the member with this name is invalid.
+    #[error("{NAMESPACE}/{NAME}: the entry {0:?} cannot be read")]
+    Entry(String),
+}
+
 /// The resource of the object.
 pub fn config_maps() -> GroupResource {
     GroupResource::new("", "configmaps")
@@ -61,21 +72,19 @@ impl Wanted {
     ///
     /// # Errors
     /// When any entry is invalid, so that no server is removed because its entry cannot be read.
-    pub fn read(view: &View) -> Result<Option<Self>, String> {
+    pub fn read(view: &View) -> Result<Option<Self>, MembersError> {
         view.get(&key()).map(|object| Self::parse(object)).transpose()
     }
 
-    fn parse(object: &Object) -> Result<Self, String> {
-        let object: Value = serde_json::from_slice(&object.json).map_err(|error| error.to_string())?;
+    fn parse(object: &Object) -> Result<Self, MembersError> {
+        let object: Value = serde_json::from_slice(&object.json)?;
         let entries = object["data"].as_object().into_iter().flatten();
         let entry = |(name, text): (&String, &Value)| {
             let entry: Entry = serde_json::from_str(text.as_str().unwrap_or_default()).ok()?;
             entry.id.parse::<u64>().ok()?;
             Some((name.clone(), entry))
         };
-        let read = |at: (&String, &Value)| {
-            entry(at).ok_or_else(|| format!("{NAMESPACE}/{NAME}: the entry {:?} cannot be read", at.0))
-        };
+        let read = |at: (&String, &Value)| entry(at).ok_or_else(|| MembersError::Entry(at.0.clone()));
         Ok(Self(entries.map(read).collect::<Result<_, _>>()?))
     }
 

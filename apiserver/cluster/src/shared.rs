@@ -40,6 +40,27 @@ pub struct Shared {
     unrecorded: AtomicBool,
 }
 
+/// A shared file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SharedFileError {
+    /// It is missing or unreadable.
+    #[error("{}: {error}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+    /// It cannot be replaced.
+    #[error("write {}: {error}", path.display())]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+}
+
 impl Shared {
     /// The files below `data_dir`, except for the tokens, whose paths are set on the command line.
     pub fn new(data_dir: &Path, server_token: PathBuf, agent_token: PathBuf) -> Self {
@@ -74,14 +95,17 @@ impl Shared {
     }
 
     /// Writes the files of the tokens for which `newer` has another.
-    pub fn update_tokens(&self, newer: impl Fn(&JoinToken) -> Option<JoinToken>) -> Result<(), String> {
+    pub fn update_tokens(
+        &self,
+        newer: impl Fn(&JoinToken) -> Option<JoinToken>,
+    ) -> Result<(), SharedFileError> {
         for token in self.tokens.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
             let name = if token.user() == SERVER_TOKEN_USER { SERVER_TOKEN } else { AGENT_TOKEN };
             let Some((new, path)) = newer(token).filter(|new| new != token).zip(self.paths.get(name)) else {
                 continue;
             };
             let written = files::write_private(path, format!("{}\n", new.reveal()).as_bytes());
-            written.map_err(|error| format!("write {}: {error}", path.display()))?;
+            written.map_err(|error| SharedFileError::Write { path: path.clone(), error })?;
             tracing::info!(path = %path.display(), "wrote the cluster's new token");
             *token = new;
         }
@@ -99,10 +123,10 @@ impl Shared {
     }
 
     /// The contents by name. The error names the missing or unreadable file.
-    pub fn read(&self) -> Result<BTreeMap<String, String>, String> {
+    pub fn read(&self) -> Result<BTreeMap<String, String>, SharedFileError> {
         let read = |(name, path): (&&str, &PathBuf)| match text::read(path) {
             Ok(text) => Ok(((*name).to_owned(), text)),
-            Err(error) => Err(format!("{}: {error}", path.display())),
+            Err(error) => Err(SharedFileError::Read { path: path.clone(), error }),
         };
         self.paths.iter().map(read).collect()
     }

@@ -92,7 +92,7 @@ pub async fn save(
 /// # Errors
 /// When its files are in use or damaged, or `to` fails.
 pub fn write_stopped(data_dir: &Path, shared: &Shared, to: &mut dyn Write) -> anyhow::Result<()> {
-    to.write_all(&head(shared).map_err(anyhow::Error::msg)?)?;
+    to.write_all(&head(shared)?)?;
     let mut config = litek8s_raft::Config::new(data_dir, "");
     Encryption::open_existing(&mut config)?;
     Ok(Remains::read(config)?.export(to)?)

@@ -45,6 +45,17 @@ const MAX_SCRAPES: usize = 32 << 20;
 /// The job and the node of a scrape, with its base if the node is an agent.
 type Target = (&'static str, String, Option<Base>);
 
+/// Why this server cannot give its scrapes to another.
+#[derive(Debug, thiserror::Error)]
+pub enum ScrapeError {
+    /// They cannot be encoded.
+    #[error(transparent)]
+    Encoding(#[from] std::io::Error),
+    /// The thread that encodes them has panicked, or the server is stopping.
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
 pub(crate) struct Collector {
     cluster: Arc<dyn Cluster>,
     store: Arc<Store>,
@@ -98,19 +109,17 @@ impl Collector {
     }
 
     /// The local scrapes, for another server that has those with the digest `base`.
-    pub(crate) async fn scrapes_since(&self, base: u64) -> Result<Bytes, String> {
+    pub(crate) async fn scrapes_since(&self, base: u64) -> Result<Bytes, ScrapeError> {
         let scrapes = self.local_scrapes().await;
         let mut encoder = self.encoder.clone().lock_owned().await;
         let delta = spawn_blocking(move || encoder.encode(base, &scrape::join(&scrapes)?)).await;
-        delta.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string())
+        Ok(delta??.into())
     }
 
     /// The local scrapes, for a server that takes no delta.
-    pub(crate) async fn packed_scrapes(&self) -> Result<Bytes, String> {
+    pub(crate) async fn packed_scrapes(&self) -> Result<Bytes, ScrapeError> {
         let scrapes = self.local_scrapes().await;
-        let packed =
-            spawn_blocking(move || scrape::pack(&scrapes)).await.map_err(|error| error.to_string())?;
-        packed.map(Bytes::from).map_err(|error| error.to_string())
+        Ok(spawn_blocking(move || scrape::pack(&scrapes)).await??.into())
     }
 
     async fn round(&self, time: i64) {

@@ -79,7 +79,7 @@ async fn apply(api: &Api, record: &Data) -> anyhow::Result<bool> {
     // Before the CA: a node that sees a new one asks for new tokens.
     let used = use_keys(api, &trust.state);
     api.pki.adopt(trust).and(used)?;
-    repinned.map_err(anyhow::Error::msg)?;
+    repinned?;
     let leadership = *api.replica.leadership().borrow();
     if leadership.leader {
         // Among these objects is the CA for aggregated servers.

@@ -167,7 +167,7 @@ impl Startup {
         self.joined = joined;
         // Only a server that is alone has the newest state when it opens.
         let (view, alone) = (replica.view(), self.joined.is_none() && replica.members().len() == 1);
-        features::check_own(&view).map_err(anyhow::Error::msg)?;
+        features::check_own(&view)?;
         let mut cluster = settings::RECORD.read(&view);
         if !alone {
             cluster.extend(self.known());

@@ -99,7 +99,7 @@ where
 async fn snapshot(api: &Api, ctx: &RequestContext) -> Result<Response, Failure> {
     demand_token(ctx)?;
     let content = content(&api.replica, &api.shared).await;
-    let content = content.map_err(|why| Status::service_unavailable(why).retry_after(1))?;
+    let content = content.map_err(|error| Status::service_unavailable(error.to_string()).retry_after(1))?;
     let mut answer = http::Response::new(streamed(pieces(content)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     Ok(answer)
@@ -332,7 +332,8 @@ async fn check(api: &Api, candidate: &Candidate) -> Result<Option<Predecessor>, 
         ));
     }
     let (view, members) = (newest(&api.replica).await?, api.replica.members());
-    features::check(&view, &candidate.features, candidate.witness).map_err(unfit)?;
+    features::check(&view, &candidate.features, candidate.witness)
+        .map_err(|error| unfit(error.to_string()))?;
     let wanted = Wanted::read(&view).map_err(Status::internal)?.unwrap_or_else(|| Wanted::of(&members));
     let behind_nat = features::is_active(&view, features::SERVERS_BEHIND_NAT);
     drop(view);

@@ -79,7 +79,7 @@ async fn rewritten(api: &Api, found: Option<Revision>) {
 /// Makes one change, and returns whether there was one to make.
 async fn step(api: &Api, term: u64) -> Result<bool, String> {
     let (view, members) = (api.replica.view(), api.replica.members());
-    let Some(wanted) = Wanted::read(&view)? else {
+    let Some(wanted) = Wanted::read(&view).map_err(|error| error.to_string())? else {
         let command = Wanted::of(&members).write(&view, api.clock.now());
         return match api.replica.propose(command, Some(term)).await {
             Ok(Outcome::Rejected(Rejection::Fenced)) => Ok(false),

@@ -137,7 +137,7 @@ pub(super) async fn renew(api: &Api) -> Result<(), ProposeError> {
 /// has changed.
 async fn announce(api: &Api) -> Result<(), String> {
     let view = api.replica.view();
-    let Some(mut wanted) = Wanted::read(&view)? else { return Ok(()) };
+    let Some(mut wanted) = Wanted::read(&view).map_err(|error| error.to_string())? else { return Ok(()) };
     let before = wanted.clone();
     let own = (api.replica.status().node, api.servers.current_raft_address());
     let mut moved = Vec::new();

@@ -288,7 +288,7 @@ async fn next(api: &Api, schedule: &Schedule, stop: &CancellationToken) -> anyho
     let Some(content) = stop.run_until_cancelled(content(&api.replica, &api.shared)).await else {
         return Ok(None);
     };
-    let mut content = content.map_err(anyhow::Error::msg)?;
+    let mut content = content?;
     schedule.take(move |to| Ok(std::io::copy(&mut content, to).map(drop)?), now).await.map(Some)
 }
 

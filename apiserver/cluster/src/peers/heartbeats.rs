@@ -1,5 +1,6 @@
 //! Passes an agent's heartbeat from a follower to the leader, unread.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +13,20 @@ use super::message::{self, Call};
 /// Takes the path of a heartbeat. Returns whether it also renews the node's Lease, or why it is refused.
 pub type HeartbeatHandler = Arc<dyn Fn(String) -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
 
+/// Why the leader has not taken a heartbeat.
+#[derive(Debug, thiserror::Error)]
+pub enum ForwardError {
+    /// There is no link to it, or the link failed.
+    #[error("the leader is not reached: {0}")]
+    Unreachable(io::Error),
+    /// It has no [`HeartbeatHandler`].
+    #[error("the leader does not support heartbeats")]
+    Unsupported,
+    /// Its handler gave this reason.
+    #[error("{0}")]
+    Refused(String),
+}
+
 impl Peers {
     /// Sets who answers [`Self::forward_heartbeat`] at this member, once.
     pub fn set_heartbeat_handler(&self, handler: HeartbeatHandler) {
@@ -19,17 +34,15 @@ impl Peers {
     }
 
     /// What the [`HeartbeatHandler`] of `leader` returns for `path`.
-    ///
-    /// # Errors
-    /// Also when there is no link to it, or it runs a version without heartbeats.
-    pub async fn forward_heartbeat(&self, leader: u64, path: String) -> Result<bool, String> {
+    pub async fn forward_heartbeat(&self, leader: u64, path: String) -> Result<bool, ForwardError> {
         let call = message::encode(&Call::Heartbeat(path));
         let answer = async {
             let answer = self.current(leader)?.link.call(call);
             answer.await
         };
-        let answer = answer.await.map_err(|error| format!("the leader is not reached: {error}"))?;
-        message::decode(&answer).unwrap_or_else(|| Err("the leader does not support heartbeats".to_owned()))
+        let answer = answer.await.map_err(ForwardError::Unreachable)?;
+        let answer: Result<bool, String> = message::decode(&answer).ok_or(ForwardError::Unsupported)?;
+        answer.map_err(ForwardError::Refused)
     }
 
     pub(super) fn answer_heartbeat(&self, path: String) -> BoxFuture<'static, Bytes> {
