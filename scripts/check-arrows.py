@@ -6,7 +6,7 @@ import sys
 
 # Crate → the crates of ours it may use. `daemon` (logs, health, shutdown, PKI) is what every daemon shares.
 ARROWS = {
-    "api-vip": "cluster daemon kernel",
+    "api-vip": "cluster daemon kernel nft",
     "apiserver": "cel cluster crds daemon liveness machinery oidc podspec protocol raft reconcile scheduler "
     "store workloads",
     "attachments": "client daemon kernel nft plan",

@@ -3,13 +3,13 @@
 
 mod node;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
-use litek8s_api_vip::Candidacy;
+use litek8s_api_vip::{Candidacy, OpenPorts};
 use litek8s_apiserver::options::{
     ApiVips, ControllerOptions, GivenFlags, HardeningOptions, OidcOptions, Options,
 };
@@ -76,6 +76,18 @@ fn ports(listeners: &[SocketAddr], options: &Options) -> Vec<u16> {
         .collect()
 }
 
+/// What this process serves at `--api-vip`. `node` has the options of its agent.
+fn ports_at_vip(server: &Server, node: Option<&agent::Options>) -> OpenPorts {
+    let (vips, servers) = (server.options().1.api_vip, &server.api().servers);
+    let covers = |ip: IpAddr| ip.is_unspecified() || vips.addresses().any(|vip| vip == ip);
+    let raft = servers.peers().and(servers.raft_address().parse::<SocketAddr>().ok());
+    OpenPorts {
+        api: server.addresses().iter().filter(|at| covers(at.ip())).map(SocketAddr::port).collect(),
+        raft: raft.map(|address| address.port()),
+        wireguard: node.filter(|node| node.mesh != Some(false)).map(|node| node.wireguard_port),
+    }
+}
+
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
     let Arguments { given, mut options, mut built_in, node, .. } = arguments;
@@ -109,10 +121,6 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
     };
     let _manifests = AbortOnDropHandle::new(tokio::spawn(manifests.run()));
     crate::monitoring::start(&arguments.monitoring, server.api());
-    let readiness = server.readiness();
-    let _api_vip =
-        Candidacy::start(api_vip, move || readiness().is_ok(), server.api().servers.api_vips(), &registry)
-            .context("failed to start the thread of --api-vip")?;
     let mut components = node.components.clone();
     components.host.server_ports = ports(&server.addresses(), &options);
     let (server_is_ready, node_readiness) = (server.readiness(), Readiness::new("the agent is starting"));
@@ -121,7 +129,12 @@ pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> an
         move || server_is_ready().and_then(|()| awaited.as_ref().map_or(Ok(()), Readiness::result));
     let _notify = AbortOnDropHandle::new(tokio::spawn(litek8s_install::report_readiness(is_ready)));
     let (url, token) = server.invitation();
-    let Some(node) = node.agent(url, TokenSource::file(token), options)? else {
+    let node = node.agent(url, TokenSource::file(token), options)?;
+    let (readiness, reports) = (server.readiness(), server.api().servers.api_vips());
+    let open = ports_at_vip(&server, node.as_ref());
+    let _api_vip = Candidacy::start(api_vip, open, move || readiness().is_ok(), reports, &registry)
+        .context("failed to start the threads of --api-vip")?;
+    let Some(node) = node else {
         return server.run(beside, shutdown).await;
     };
 

@@ -10,7 +10,7 @@ use litek8s_client::{Client, Registration, Source};
 use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::metrics::Metrics;
 use litek8s_daemon::serve::{self, Readiness};
-use litek8s_kernel::{Kernel, Netns};
+use litek8s_kernel::{ApiVip, Kernel, Netns};
 use litek8s_kubelet::Kubelet;
 use litek8s_kubelet::node_key::{NodeKey, ServerKey};
 use litek8s_policy::Enforcer;
@@ -119,6 +119,7 @@ async fn remove_all(options: &Options, components: &ComponentOptions) -> anyhow:
     if let Err(error) = litek8s_kubelet::stop_pods(&options.state_dir, &components.pods).await {
         tracing::warn!(error = format!("{error:#}"), "failed to stop the pods gracefully, killing them");
     }
+    ApiVip::remove_filter();
     // Pods and their links go before the tables that confine them.
     component::report_all([
         StreamServer::cleanup(options).await,

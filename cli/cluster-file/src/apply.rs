@@ -106,7 +106,7 @@ impl Run<'_> {
         }
         plan.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
         let changes = upgrade_from_0_4::describe(&self.survey, &situation, &plan, api.as_ref()).await;
-        changes.lines().for_each(|line| outln!("{line}"));
+        changes.map_err(unchanged)?.lines().for_each(|line| outln!("{line}"));
         let is_agreed = if plan.is_empty() {
             !self.options.consent.is_dry_run()
         } else {

@@ -48,19 +48,20 @@ fn brings_new_defaults(from: &str, to: &str) -> bool {
 
 /// The text for the owner. It is empty if the plan has no such upgrade, or if nothing of this cluster is concerned.
 /// The text also names what could not be read. That is not an error, so that a damaged cluster can still be upgraded.
+/// It fails only if the upgrade would cut an SSH access.
 pub(crate) async fn describe(
     survey: &Survey<'_>,
     situation: &Situation<'_>,
     plan: &Plan,
     api: Option<&Api>,
-) -> String {
+) -> Result<String> {
     let upgraded = plan.installs().filter_map(|install| {
         let facts = situation.facts[install.machine].as_ref().filter(|facts| !facts.services.is_empty())?;
         brings_new_defaults(&facts.version, &situation.release.version).then_some((install.machine, facts))
     });
     let upgraded = Vec::from_iter(upgraded);
     if upgraded.is_empty() {
-        return String::new();
+        return Ok(String::new());
     }
     let mut unread = Vec::new();
     let tokens = match api {
@@ -72,6 +73,7 @@ pub(crate) async fn describe(
     let machines =
         join_all(asked).await.into_iter().filter_map(|read| or_unread(read.map(Some), &mut unread));
     let machines = Vec::from_iter(machines);
+    machines::check_ssh(&machines)?;
 
     let (mut diagnosis, mut services, mut vips) = (None, Vec::new(), Value::Null);
     if let Some(api) = api {
@@ -90,7 +92,7 @@ pub(crate) async fn describe(
         machines: &machines,
         unread,
     };
-    notice::text(&notices(&present))
+    Ok(notice::text(&notices(&present)))
 }
 
 fn or_unread<T: Default>(read: Result<T>, unread: &mut Vec<String>) -> T {
@@ -112,6 +114,7 @@ fn notices(present: &Present<'_>) -> Vec<Notice> {
         objects::devices,
         machines::firewalls,
         objects::other_ports,
+        machines::api_vips,
         machines::forwarding,
         objects::shared_namespaces,
         machines::tokens,

@@ -33,7 +33,10 @@ impl Uninstall {
     pub fn run(self, program: &Program) -> anyhow::Result<()> {
         let machine = Machine::this();
         preflight::require_root_and_systemd(&machine)?;
-        self.remove(&machine, program)
+        self.remove(&machine, program)?;
+        // A server removes it when it stops, unless it has crashed.
+        litek8s_kernel::ApiVip::remove_filter();
+        Ok(())
     }
 
     pub(crate) fn remove(self, machine: &Machine, program: &Program) -> anyhow::Result<()> {

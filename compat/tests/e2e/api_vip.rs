@@ -1,7 +1,9 @@
 //! The API's VIP as kubectl on another machine sees it, while its holders fail.
 
-use std::net::{IpAddr, SocketAddr};
+use std::io::{Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, eventually, litek8s, tool};
@@ -9,6 +11,8 @@ use litek8s_lab::{Cable, Lab, LabOptions, Layout, Member, Role, Segment};
 use nix::sys::signal::Signal;
 
 const VIPS: [&str; 2] = ["192.0.2.200", "2001:db8:192::200"];
+const OTHER_PORT: u16 = 2222;
+const TABLE: &str = "inet litek8s-api-vip";
 const SERVERS: [Member; 3] = [Member::Server, Member::Peer(2), Member::Peer(3)];
 
 /// A pool that begins with the API's VIP, a Service that takes any address, and one that asks for that.
@@ -49,6 +53,7 @@ async fn it_answers_after_each_kind_of_loss_and_stays_on_no_other_server() -> Re
         Cluster::of(Lab::builder(options).api_vip(VIPS[0].parse()?).api_vip(VIPS[1].parse()?)).await?;
     let lab = &cluster.lab;
     it_belongs_to_no_node_or_service(&cluster).await?;
+    only_the_clusters_ports_answer(&cluster)?;
     another_machine_keeps_the_address(&cluster)?;
 
     for (signal, family) in [(Signal::SIGKILL, 1), (Signal::SIGSTOP, 0), (Signal::SIGTERM, 0)] {
@@ -97,6 +102,44 @@ async fn it_belongs_to_no_node_or_service(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+fn only_the_clusters_ports_answer(cluster: &Cluster) -> Result<()> {
+    for (vip, holder) in VIPS.into_iter().zip(served(cluster, &[])?) {
+        let (_program, url) = (cluster.responder(&holder, OTHER_PORT)?, other_url(vip)?);
+        cluster.answer(&holder, &url).context("the holder itself")?;
+        ensure!(cluster.ask(&Member::Outside, &url, None).is_err(), "{url} is open");
+        eventually("a ping", || shell(cluster, &Member::Outside, &format!("ping -c1 -W1 {vip}")))?;
+        let table = shell(cluster, &holder, &format!("nft list table {TABLE}"))?;
+        ["tcp dport 6444 accept", "udp dport 51820 accept"]
+            .iter()
+            .try_for_each(|rule| contains(&table, rule))?;
+    }
+    Ok(())
+}
+
+fn the_filter_comes_back_after_a_flush(cluster: &Cluster, server: &Member, vip: &str) -> Result<()> {
+    let (_program, url) = (cluster.responder(server, OTHER_PORT)?, other_url(vip)?);
+    shell(cluster, server, "nft flush ruleset")?;
+    eventually("the table", || shell(cluster, server, &format!("nft list table {TABLE}")))?;
+    ensure!(cluster.ask(&Member::Outside, &url, None).is_err(), "{url} is open");
+    cluster.answer(&Member::Outside, &other_url("192.0.2.1")?).context("the server's own address").map(drop)
+}
+
+/// Both ends of a connection to `vip`, opened as before an upgrade: `server` does not track connections yet.
+fn older_connection(cluster: &Cluster, server: &Member, vip: &str) -> Result<(TcpStream, TcpStream)> {
+    shell(cluster, server, &format!("ip address add {vip}/32 dev eth1"))?;
+    let listener = cluster.lab.namespace(server)?.run(|| TcpListener::bind((vip, 0)))??;
+    let address = listener.local_addr()?;
+    let client = cluster.lab.namespace(&Member::Outside)?.run(|| TcpStream::connect(address))??;
+    let (accepted, _) = listener.accept()?;
+    accepted.set_read_timeout(Some(Duration::from_secs(20)))?;
+    shell(cluster, server, &format!("ip address delete {vip}/32 dev eth1"))?;
+    Ok((client, accepted))
+}
+
+fn other_url(address: &str) -> Result<String> {
+    Ok(format!("http://{}/", SocketAddr::new(address.parse()?, OTHER_PORT)))
+}
+
 fn another_machine_keeps_the_address(cluster: &Cluster) -> Result<()> {
     let set = |verb: &str| -> Result<String> {
         shell(cluster, &Member::Outside, &format!("ip address {verb} {}/32 dev eth0", VIPS[0]))?;
@@ -142,8 +185,9 @@ async fn machines_join_through_it_and_two_capabilities_are_enough() -> Result<()
         contains(&shell(&cluster, &first, &line)?, refusal)?;
     }
 
-    cluster.run(&first, &["nft", FIREWALL])?;
     shell(&cluster, &first, "ip address add 203.0.113.1/24 dev eth1")?;
+    let (mut client, mut accepted) = older_connection(&cluster, &first, VIP)?;
+    cluster.run(&first, &["nft", FIREWALL])?;
     let config = format!("api-vip: {VIP}\ncluster-init: true\nlisten: 0.0.0.0:6443\n");
     std::fs::write(directory.path().join("config.yaml"), config)?;
     let one = start(&first, server("one", ",+net_admin,+net_raw", &format!("--config {files}/config.yaml")))?;
@@ -172,7 +216,12 @@ async fn machines_join_through_it_and_two_capabilities_are_enough() -> Result<()
         "ServerFailed: two cannot hold it: permission denied; run the server as root, or with CAP_NET_ADMIN",
     )?;
 
+    the_filter_comes_back_after_a_flush(&cluster, &first, VIP)?;
+    client.write_all(b"x")?;
+    accepted.read_exact(&mut [0]).context("the connection that is older than the filter")?;
+
     one.terminate()?;
+    ensure!(!shell(&cluster, &first, "nft list tables")?.contains(TABLE), "a stopped server left its table");
     ensure!(!has(&cluster, &first, VIP)?, "a stopped server left its address");
     cluster.passed()
 }

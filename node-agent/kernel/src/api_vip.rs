@@ -18,8 +18,10 @@ use crate::links::{link_at, list_links};
 use crate::overlay::local_address;
 use crate::packet::send_frame;
 use crate::routing::{API_VIP_METRIC, is_api_vip};
-use crate::{KernelError, Netns, Prober, arp, ndp};
+use crate::{KernelError, Netns, Prober, TableWriter, arp, ndp};
 
+/// The table, in family `inet`, that closes the machine's other ports at the API's VIP.
+pub const API_VIP_TABLE: &str = "litek8s-api-vip";
 /// What `ip address` shows beside an IPv4 address.
 const LABEL: &str = "litek8s:api";
 
@@ -60,6 +62,15 @@ impl ApiVip {
     /// Without `CAP_NET_RAW`.
     pub fn open(namespace: &Netns, address: IpAddr) -> Result<Self, KernelError> {
         Ok(Self { address, prober: Prober::open(namespace)? })
+    }
+
+    /// Removes [`API_VIP_TABLE`] from the current namespace. That fails on machines that cannot have the table, for lack
+    /// of nftables or of privileges, so a failure is only logged for debugging.
+    pub fn remove_filter() {
+        let remove = || TableWriter::open(&Netns::current()?, API_VIP_TABLE)?.remove();
+        if let Err(error) = remove() {
+            tracing::debug!(%error, "failed to remove the filter of the API's VIP");
+        }
     }
 
     /// Compares the address with those of the machine.

@@ -51,7 +51,7 @@ mod prober;
 mod segments;
 mod tun;
 
-pub use api_vip::{ApiVip, ApiVipLink, ApiVipLocation};
+pub use api_vip::{API_VIP_TABLE, ApiVip, ApiVipLink, ApiVipLocation};
 pub use broadcast::{Broadcast, BroadcastSocket};
 pub use bypass::{BypassProbe, PodPath};
 pub use conntrack::{
@@ -74,8 +74,8 @@ pub use netns::Netns;
 pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
     ArpFilter, BaseChain, BridgeExemption, CLAMP_MSS_CHAIN, CachedTable, Counters, FrameForwarder,
-    LOG_CHAIN_PREFIX, ManagedTable, ONLY_SYN_CHAIN, PodPort, PodTables, PortGuard, TableWatch, TableWriter,
-    base_chains,
+    LOG_CHAIN_PREFIX, ManagedTable, ONLY_SYN_CHAIN, PAST_SYN_CHAIN, PodPort, PodTables, PortGuard,
+    TableWatch, TableWriter, base_chains,
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;

@@ -25,7 +25,7 @@ mod writer;
 
 pub use arp_filter::ArpFilter;
 pub use cached::CachedTable;
-pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN};
+pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN, PAST_SYN_CHAIN};
 pub use forwarder::{BridgeExemption, FrameForwarder};
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use managed::ManagedTable;

@@ -2,9 +2,9 @@
 //! have effects.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use litek8s_crds::{Port, PortProtocol};
 
 use super::Present;
@@ -22,6 +22,10 @@ fn script(call: &str) -> String {
 const VIRTUAL_LINKS: [&str; 11] =
     ["litek8s", "docker", "br-", "podman", "cni", "virbr", "lxcbr", "lxdbr", "tailscale", "wg", "tun"];
 
+/// How `ip address` shows the API's VIP.
+const API_VIP_MARK: &str = " metric 1106443 ";
+const SSH_SERVERS: [&str; 2] = ["sshd", "dropbear"];
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Machine {
     name: String,
@@ -34,6 +38,10 @@ pub(super) struct Machine {
     /// Its links that have an address and neighbours.
     links: BTreeSet<String>,
     has_permanent_token: bool,
+    /// The API's VIPs that it holds, or that its flags name.
+    api_vips: BTreeSet<IpAddr>,
+    /// Its addresses at which SSH connections are open, including those of this run.
+    ssh_addresses: BTreeSet<IpAddr>,
 }
 
 /// The digests of the cluster's permanent join tokens.
@@ -65,8 +73,13 @@ impl Machine {
         let links = fact("addresses").lines().filter_map(|line| line.split_whitespace().nth(1));
         let links =
             links.filter(|link| *link != "lo" && !VIRTUAL_LINKS.iter().any(|it| link.starts_with(it)));
+        let held = fact("addresses").lines().filter(|line| line.contains(API_VIP_MARK));
+        let held = held.filter_map(|line| line.split_whitespace().nth(3)?.split('/').next());
+        let given = facts.server_setting("api-vip").into_iter().flat_map(|vips| vips.split(','));
         Self {
             name: name.to_owned(),
+            api_vips: held.chain(given).filter_map(|address| address.parse().ok()).collect(),
+            ssh_addresses: fact("connections").lines().filter_map(ssh_address).collect(),
             is_opened: !fact("firewall").is_empty() && !is_strict,
             listeners: fact("listeners").lines().filter_map(listener).collect(),
             is_router: !fact("forwarding").is_empty(),
@@ -86,6 +99,40 @@ fn listener(line: &str) -> Option<(Port, String)> {
     let is_local = address.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
     let program = line.split('"').nth(1).filter(|program| !is_local && !program.starts_with("litek8s"))?;
     Some((Port { number: number.parse().ok()?, protocol }, program.to_owned()))
+}
+
+/// The local address in a line such as `0 0 192.0.2.9:22 192.0.2.7:50000 users:(("sshd",pid=1,fd=4))`.
+fn ssh_address(line: &str) -> Option<IpAddr> {
+    let local: SocketAddr = line.split_whitespace().nth(2)?.parse().ok()?;
+    let program = line.split('"').nth(1).unwrap_or_default();
+    let is_ssh = local.port() == 22 || SSH_SERVERS.iter().any(|server| program.starts_with(server));
+    is_ssh.then(|| local.ip().to_canonical())
+}
+
+/// Fails if SSH is in use at the API's VIP. The machine's own connections tell that, so it does not matter whether a name,
+/// a jump host or a router's port leads there.
+pub(super) fn check_ssh(machines: &[Machine]) -> Result<()> {
+    for Machine { name, api_vips, ssh_addresses, .. } in machines {
+        if let Some(vip) = api_vips.intersection(ssh_addresses).next() {
+            bail!(
+                "{name} has an SSH connection at {vip}, which is the API's VIP, and SSH no longer answers there after \
+                 this upgrade. Use the machine's own address in `ssh` and `jump` of the cluster file, in your SSH \
+                 configuration and in any port that your router forwards. Then close the connections to {vip}, and \
+                 run this command again"
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn api_vips(present: &Present<'_>) -> Notice {
+    let vips = BTreeSet::from_iter(present.machines.iter().flat_map(|machine| &machine.api_vips));
+    Notice::new(
+        "The API's VIP answers only at the ports of the API, Raft and WireGuard. SSH, other programs, node ports, host \
+         ports and LoadBalancers on all nodes no longer answer there.",
+        vips.into_iter().map(|vip| format!("--api-vip {vip}")),
+        "No setting keeps them open. Use a server's own address for its programs, and give a Service a VIP of its own.",
+    )
 }
 
 pub(super) fn firewalls(present: &Present<'_>) -> Notice {

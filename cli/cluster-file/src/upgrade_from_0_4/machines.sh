@@ -22,6 +22,7 @@ token_digests() { # FILE...: of each token's secret part, so that no token leave
 describe_defaults() {
     fact firewall opened_firewall
     fact listeners ss -Hlntup
+    fact connections ss -Hntp state established
     fact forwarding configured_forwarding
     fact addresses ip -oneline address show scope global
     fact tokens token_digests /etc/litek8s/agent-token /etc/litek8s/witness-token

@@ -239,6 +239,26 @@ udp UNCONN 0 0 0.0.0.0:51820 0.0.0.0:*"#;
 }
 
 #[test]
+fn the_apis_vip_is_named_and_ssh_at_it_stops_the_upgrade() {
+    let addresses = "2: eth0    inet 192.0.2.1/24 scope global eth0\n\
+                     2: eth0    inet 192.0.2.9/32 metric 1106443 scope global deprecated dynamic litek8s:api";
+    let holder = |connection: &str| {
+        vec![machine("home", &Facts::default(), &[("addresses", addresses), ("connections", connection)])]
+    };
+    let mut world = World::new();
+    for (local, program, is_cut) in [
+        ("192.0.2.1:22", "sshd", false),
+        ("[::ffff:192.0.2.9]:6443", "litek8s", false),
+        ("192.0.2.9:22", "systemd", true),
+        ("[::ffff:192.0.2.9]:2222", "sshd-session", true),
+    ] {
+        world.machines = holder(&format!("0 0 {local} 192.0.2.7:50000 users:((\"{program}\",pid=1,fd=4))"));
+        assert_eq!(machines::check_ssh(&world.machines).is_err(), is_cut, "{local}");
+        assert_eq!(world.subjects(), ["--api-vip 192.0.2.9"]);
+    }
+}
+
+#[test]
 fn shared_namespaces_backups_and_what_could_not_be_read_are_named() {
     let mut world = World::new();
     let finding = |object: &str, reason: &str| {

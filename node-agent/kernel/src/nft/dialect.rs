@@ -17,13 +17,16 @@ pub const CLAMP_MSS_CHAIN: &str = "clamp-mss";
 /// that does not open a connection.
 pub const ONLY_SYN_CHAIN: &str = "only-syn";
 
+/// Like [`ONLY_SYN_CHAIN`], but the rule accepts those segments.
+pub const PAST_SYN_CHAIN: &str = "past-syn";
+
 /// In family `netdev`, a base chain is named by this and its interface.
 pub(super) const INGRESS_CHAIN_PREFIX: &str = "from-";
 
 /// The kind of a table.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Dialect {
-    /// Of family `inet`, and all in the model but [`CLAMP_MSS_CHAIN`] and [`ONLY_SYN_CHAIN`].
+    /// Of family `inet`, and all in the model but [`CLAMP_MSS_CHAIN`], [`ONLY_SYN_CHAIN`] and [`PAST_SYN_CHAIN`].
     Plain,
     /// Of family `inet`, with chains that log to this group.
     Logging(u16),
@@ -67,6 +70,7 @@ impl Dialect {
     pub(super) fn fixed_rules(self, chain: &str) -> Option<Vec<Program>> {
         match self {
             Self::Plain if chain == ONLY_SYN_CHAIN => Some(vec![fixed::only_syn()]),
+            Self::Plain if chain == PAST_SYN_CHAIN => Some(vec![fixed::past_syn()]),
             Self::Plain => (chain == CLAMP_MSS_CHAIN).then(|| vec![fixed::clamp_mss()]),
             Self::Logging(group) => {
                 chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])

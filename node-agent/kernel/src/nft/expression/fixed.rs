@@ -62,6 +62,11 @@ pub(in crate::nft) fn only_syn() -> Program {
     rule().is(PROTOCOL, &[protocol::TCP]).masked(TCP_FLAGS, NO_SYN).then(Expression::Counter).drop()
 }
 
+/// `tcp flags & syn == 0 accept`
+pub(in crate::nft) fn past_syn() -> Program {
+    rule().is(PROTOCOL, &[protocol::TCP]).masked(TCP_FLAGS, NO_SYN).accept()
+}
+
 /// The name of the set or map whose keys are a client's and a Service's address and port.
 pub(in crate::nft) fn forwarded_connections(family: Family) -> &'static str {
     match family {
