@@ -9,6 +9,7 @@ mod switches;
 mod sysctls;
 mod zone_filter;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ use ipnet::IpNet;
 use litek8s_client::{Client, NodeStatusPart};
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::user_namespace::UserNamespace;
+use litek8s_firewall::Port;
 use litek8s_kernel::{KernelError, Netns, TableWriter, base_chains, enable_forwarding};
 use litek8s_plan::Family;
 use litek8s_plan::pods::PODS_TABLE;
@@ -55,6 +57,8 @@ pub(crate) struct Forwarding {
     failure: watch::Sender<Option<String>>,
     /// Whether `--manage-firewall` is off and could be switched on.
     could_manage: bool,
+    /// The ports that the advice for a firewall opens to pods.
+    cluster_ports: BTreeSet<Port>,
     sysctls: Option<Sysctls>,
     /// Both are `None` beside a kubelet, where the agent turns nothing on.
     switches: Option<Switches>,
@@ -99,6 +103,7 @@ impl Forwarding {
             managed: managed.transpose()?,
             failure: watch::Sender::new(None),
             could_manage: is_standalone && !host.manage_firewall,
+            cluster_ports: cluster_access::of_flags(context).cluster_ports,
             sysctls,
             client: context.client.clone(),
             enable: is_standalone && context.components.proxy.service_proxy,
@@ -157,7 +162,12 @@ impl Forwarding {
         }
         self.counting = !suspects.is_empty();
         let failure = self.failure.borrow().clone();
-        let conditions = vec![self.detector.condition(&suspects, self.could_manage, failure.as_deref())];
+        let conditions = vec![self.detector.condition(
+            &suspects,
+            self.could_manage,
+            &self.cluster_ports,
+            failure.as_deref(),
+        )];
         self.client.node_status().set(NAME, NodeStatusPart { conditions, ..NodeStatusPart::default() });
         Ok(())
     }

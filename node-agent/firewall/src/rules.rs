@@ -12,14 +12,10 @@ pub const TRANSLATED: u32 = 0x2000_0000;
 /// The bit that the mesh sets for connections between pods on a trusted LAN.
 const ROUTED: u32 = 0x0800_0000;
 
-/// What lets pods' packets pass a firewall in which the agent keeps no chains, also after a reboot.
-pub const MANUAL_FIX: &str = "With iptables, Docker or ufw, run `iptables -I INPUT -i litek8s+ -j ACCEPT; iptables -I \
-    FORWARD -i litek8s+ -j ACCEPT; iptables -I FORWARD -o litek8s+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j \
-    ACCEPT`, and for the next boot add these rules to /etc/iptables/rules.v4 (iptables-persistent) or \
-    /etc/ufw/before.rules; likewise for IPv6. With nftables, begin the input and forward chains in the firewall's \
-    configuration (/etc/nftables.conf) with `iifname \"litek8s*\" accept; oifname \"litek8s*\" ct state \
-    established,related accept; oifname \"litek8s*\" ct status dnat accept`. With firewalld, run `firewall-cmd \
-    --permanent --zone=trusted --add-interface=litek8s{0,-wg,-dns,-vx,-gw}; firewall-cmd --reload`";
+/// What nodes and pods use of a machine, besides the ports that its flags name: the DNS relay for the clients of
+/// gateways, the API and Raft of a server or witness in another process, and the two VXLAN links. The cluster's DNS has
+/// a network namespace of its own.
+pub const FIXED_PORTS: [&str; 6] = ["10253/udp", "10253/tcp", "6443/tcp", "6444/tcp", "8474/udp", "8475/udp"];
 
 const BRIDGE: &str = "litek8s0";
 const MESH: &str = "litek8s-wg";
@@ -28,7 +24,7 @@ const MESH: &str = "litek8s-wg";
 pub(crate) const INTERFACES: [&str; 5] = [BRIDGE, MESH, "litek8s-dns", "litek8s-vx", "litek8s-gw"];
 
 /// ICMP and ICMPv6, which the mesh, probes and neighbour discovery need.
-const ICMP: [u8; 2] = [1, 58];
+pub(crate) const ICMP: [u8; 2] = [1, 58];
 pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
 
@@ -46,8 +42,8 @@ pub struct Access {
 /// A port of the machine, written `6443/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Port {
-    number: NonZeroU16,
-    protocol: &'static str,
+    pub(crate) number: NonZeroU16,
+    pub(crate) protocol: &'static str,
 }
 
 impl FromStr for Port {

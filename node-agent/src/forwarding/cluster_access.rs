@@ -9,17 +9,12 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
 use litek8s_client::{Change, Client, Object, Subscription};
 use litek8s_crds::names::LABEL_CONTROL_PLANE;
-use litek8s_firewall::{Access, Port};
+use litek8s_firewall::{Access, FIXED_PORTS, Port};
 use litek8s_plan::mesh::pod_side;
 use serde::{Deserialize, Serialize};
 
 use crate::component::Context;
 use crate::pod_attribution::pods_of_node;
-
-/// What nodes and pods use of a machine, besides the ports that its flags name: the DNS relay for the clients of
-/// gateways, the API and Raft of a server or witness in another process, and the two VXLAN links. The cluster's DNS has
-/// a network namespace of its own.
-const FIXED_PORTS: [&str; 6] = ["10253/udp", "10253/tcp", "6443/tcp", "6444/tcp", "8474/udp", "8475/udp"];
 
 /// The access that follows from the agent's flags.
 pub(super) fn of_flags(context: &Context<'_>) -> Access {

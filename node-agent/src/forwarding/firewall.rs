@@ -5,12 +5,12 @@
 //! - `NoFirewall`, `NoDropsSeen`, `ForwardingDropped`: The host has no firewall for forwarded packets, one that
 //!   passes them, or one that drops them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use litek8s_client::Condition;
 use litek8s_crds::names::CONDITION_FIREWALL_DROPS;
-use litek8s_firewall::{MANUAL_FIX, is_own_table};
+use litek8s_firewall::{Port, is_own_table, manual_fix};
 use litek8s_kernel::{BaseChain, Counters};
 use litek8s_nft::{Chain, CtState, CtStatus, Hook, Match, Rule, Statement, Table, Test, Verdict};
 use litek8s_plan::mesh::DEVICE;
@@ -103,6 +103,7 @@ impl DropDetector {
         &self,
         suspects: &[String],
         could_manage: bool,
+        cluster_ports: &BTreeSet<Port>,
         failure: Option<&str>,
     ) -> Condition {
         let manage = if could_manage { MANAGE_FIX } else { "" };
@@ -119,7 +120,8 @@ impl DropDetector {
                 "ForwardingDropped",
                 format!(
                     "most packets that this node forwards for pods, Services and other nodes are dropped, probably by \
-                     the host's firewall: {suspects}. {manage}{MANUAL_FIX}"
+                     the host's firewall: {suspects}. {manage}{}",
+                    manual_fix(cluster_ports)
                 ),
             ),
         };
@@ -165,7 +167,7 @@ mod tests {
         ] {
             detector.observe(Counts { arrived, passed }, start + Duration::from_secs(second));
             assert_eq!(
-                detector.condition(&["a chain".to_owned()], true, None).reason,
+                detector.condition(&["a chain".to_owned()], true, &BTreeSet::new(), None).reason,
                 reason,
                 "at {second} s"
             );

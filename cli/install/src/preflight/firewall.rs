@@ -1,14 +1,17 @@
 //! Says what the host's firewall would drop although the agent runs, and what opens it for good. These are warnings,
 //! because rules of the administrator's may have done that already.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::ensure;
-use litek8s_firewall::{Host, MANUAL_FIX, Port, Survey};
+use litek8s_firewall::{FIXED_PORTS, Host, Port, Survey, manual_fix};
 
 use super::{Check, Finding};
 use crate::machine::Machine;
 use crate::service::Service;
+
+const KUBELET_PORT: &str = "10250/tcp";
 
 impl Host for Machine {
     fn output(&self, program: &str, arguments: &[&str], input: &str) -> anyhow::Result<String> {
@@ -29,7 +32,7 @@ pub(super) fn check(machine: &Machine, service: &Service) -> Vec<Finding> {
         if let Err(error) = survey.check_tables() {
             warn(
                 format!("the agent cannot add firewall rules for pod traffic: {error}"),
-                MANUAL_FIX.to_owned(),
+                manual_fix(&cluster_ports(service)),
             );
         }
     } else if service.state_dir.is_some() && !dropping.is_empty() {
@@ -76,6 +79,15 @@ pub(super) fn check(machine: &Machine, service: &Service) -> Vec<Finding> {
     findings
 }
 
+/// The ports of the machine that pods and other nodes need.
+fn cluster_ports(service: &Service) -> BTreeSet<Port> {
+    let tcp =
+        service.ports().into_iter().filter(|(protocol, at)| *protocol == "tcp" && !at.ip().is_loopback());
+    let given = tcp.map(|(_, address)| format!("{}/tcp", address.port()));
+    let defaults = FIXED_PORTS.into_iter().chain([KUBELET_PORT]).map(str::to_owned);
+    given.chain(defaults).filter_map(|port| port.parse().ok()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,7 +123,8 @@ mod tests {
             "hook": "forward", "policy": "drop"}}]}"#;
         fixture.answer("nft --json", owned);
         assert!(
-            found(open).contains("for pod traffic: table inet owned") && found(open).contains(MANUAL_FIX)
+            found(open).contains("for pod traffic: table inet owned")
+                && found(open).contains("tcp dport { 6443,6444,10250,10253 } accept")
         );
     }
 }

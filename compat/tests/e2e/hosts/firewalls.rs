@@ -136,6 +136,28 @@ impl Machine {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
+    /// Applies the advice in the Node's condition with `apply`, which gets its commands and rules in order. Pods then
+    /// reach the network, the API and the kubelet, and no other port of the machine.
+    fn follow_advice(&self, apply: impl Fn(&[&str]) -> String) -> Result<()> {
+        let advice = eventually("the advice", || {
+            self.cluster
+                .pod("web")
+                .shell("for _ in 1 2 3; do nc -w1 192.0.2.254 8080 </dev/null; done; true")?;
+            let path = "{.status.conditions[?(@.reason=='ForwardingDropped')].message}";
+            let message = self.cluster.api().value(&["node", "node-1"], path)?;
+            ensure!(!message.is_empty(), "no drops are reported");
+            Ok(message)
+        })?;
+        let script = self.files.path().join("advice");
+        fs::write(&script, apply(&Vec::from_iter(advice.split('`').skip(1).step_by(2))))?;
+        self.run(&format!("bash -e {script:?}"))?;
+        let reach = "timeout 5 nslookup -type=a web.default.svc.cluster.local && timeout 5 ping -c1 192.0.2.1 && \
+                     for to in '192.0.2.254 8080' '10.43.0.1 443' '192.0.2.1 8082' '192.0.2.1 10250'; do \
+                     timeout 5 nc $to </dev/null || exit 1; done";
+        within(TIMEOUT, "what pods need", || self.cluster.pod("web").shell(reach))?;
+        self.await_port_for_pods(9000, false)
+    }
+
     /// Switching the flag off restores what `list` has printed `before`.
     async fn switch_off(&self, list: &str, before: &str) -> Result<()> {
         self.restart_agent("").await?;
@@ -158,6 +180,8 @@ async fn iptables_and_nftables_pass_pods_and_services_and_nothing_else() -> Resu
             && said.contains("--manage-firewall"),
         "{said}"
     );
+    machine.follow_advice(|parts| parts[0].to_owned()).context("iptables")?;
+    machine.run("load_iptables iptables-nft")?;
 
     machine.restart_agent(MANAGED).await?;
     machine.passes_only_ours()?;
@@ -171,6 +195,16 @@ async fn iptables_and_nftables_pass_pods_and_services_and_nothing_else() -> Resu
     ensure!(machine.run("list_iptables iptables-nft")?.matches("-j LITEK8S").count() == 2);
     machine.passes_only_the_clusters_ports()?;
     machine.switch_off("list_iptables iptables-nft", &before).await?;
+
+    machine.run("load_nftables; nft flush chain inet filter output; nft 'chain inet filter output { policy accept; }'")?;
+    let insert = |chain: &str, rules: &str| {
+        String::from_iter(
+            rules.split(';').map(|rule| format!("nft 'insert rule inet filter {chain} {rule}'\n")),
+        )
+    };
+    machine
+        .follow_advice(|parts| insert("input", parts[1]) + &insert("forward", parts[2]))
+        .context("nftables")?;
 
     let before = machine.run("load_nftables; nft list table inet filter")?;
     machine.restart_agent(OF_0_4_0).await?;
@@ -255,6 +289,11 @@ mod long {
         let machine = Machine::up("firewalld").await?;
         machine.run("start_firewalld; firewall-cmd --add-port=9001/tcp")?;
         ensure!(machine.doctor()?.contains("but not a pod"));
+        machine.follow_advice(|parts| parts[3].to_owned())?;
+        machine.run(
+            "firewall-cmd --permanent --delete-zone=pods; rm -f /etc/firewalld/zones/pods.xml*; firewall-cmd --reload; \
+             firewall-cmd --add-port=9001/tcp",
+        )?;
         machine.restart_agent(MANAGED).await?;
         // firewalld itself passes whatever is translated.
         let passes = || machine.passes_all_but(&machine.closed_urls()?[..3]);
