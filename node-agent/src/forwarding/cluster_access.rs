@@ -149,6 +149,15 @@ mod tests {
     }
 
     #[test]
+    fn the_file_of_the_first_release_that_has_it_is_read() {
+        let saved: Needs =
+            serde_json::from_str(include_str!("../../../compat/releases/firewall.json")).unwrap();
+        let access = saved.added_to(Access::default());
+        assert_eq!(access.cluster_ports, ["9100/tcp".parse().unwrap()].into());
+        assert_eq!(access.servers, [IpAddr::from([10, 42, 0, 1])].into());
+    }
+
+    #[test]
     fn only_a_servers_own_address_in_the_mesh_counts() {
         let addresses = |labels: serde_json::Value| {
             let node = json!({"metadata": {"labels": labels}, "spec": {"podCIDRs": ["10.42.3.0/24"]}});

@@ -140,6 +140,14 @@ mod tests {
     }
 
     #[test]
+    fn the_file_of_the_first_release_that_has_it_is_read() {
+        let saved: Record =
+            serde_json::from_str(include_str!("../../../compat/releases/forwarding.json")).unwrap();
+        assert_eq!(saved.boot, "00000000-0000-4000-8000-000000000000");
+        assert_eq!(saved.switches, [Switch::OnByAgent, Switch::Off]);
+    }
+
+    #[test]
     fn a_new_setting_in_sysctl_d_makes_a_router() {
         let (etc, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
         fs::create_dir(etc.path().join("sysctl.d")).unwrap();
