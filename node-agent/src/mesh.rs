@@ -160,7 +160,7 @@ async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     let tunnel = async { anyhow::Ok(litek8s_tunnel::end(&settings(state_dir)?).await?) };
     let overlay = async { anyhow::Ok(Overlay::open(&Netns::current()?)?.remove().await?) };
     let lan = async { anyhow::Ok(trusted_lan::TrustedLan::open()?.remove().await?) };
-    report_all([tunnel.await, overlay.await, lan.await])
+    report_all([tunnel.await, overlay.await, lan.await, mapping::cleanup(state_dir).await])
 }
 
 #[cfg(test)]

@@ -5,9 +5,12 @@
 //! own statement about its external address is only a last resort for phones, because there may be another NAT behind it.
 //! Nodes use the address that other nodes see.
 
+mod upnp;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +19,6 @@ use crab_nat::pcp::{BaseMapRequest, Nonce};
 use crab_nat::{
     InternetProtocol, PortMapping, PortMappingOptions, PortMappingType, TimeoutConfig, natpmp, pcp,
 };
-use igd_next::aio::tokio::search_gateway;
-use igd_next::{AddPortError, PortMappingProtocol, SearchOptions};
 use litek8s_crds::MappedPort;
 use litek8s_daemon::backoff::Exponential;
 use litek8s_kernel::{Netns, Overlay};
@@ -25,9 +26,10 @@ use litek8s_plan::mesh::is_private;
 use litek8s_tunnel::KeyPair;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::probe_results::send_if_changed;
+use upnp::Upnp;
 
 /// The requested lifetime of a mapping, in seconds. Routers may grant a shorter or a longer one.
 const LEASE: u32 = 2 * 60 * 60;
@@ -42,10 +44,8 @@ const DYNAMIC_PORTS: (u16, u16) = (49_152, 16_384);
 /// The first delay before a request is repeated, which doubles each time, and the number of repetitions.
 const PATIENCE: Duration = Duration::from_millis(250);
 const REPETITIONS: usize = 3;
-/// How long routers may take to answer the UPnP search.
-const SEARCH: Duration = Duration::from_secs(3);
-/// The description that users see in the router's list of mappings.
-const NAME: &str = "litek8s mesh";
+/// How long a mapping without an expiry stays while nothing needs it. An agent that starts does not know its peers yet.
+const UNUSED: Duration = Duration::from_secs(10 * 60);
 
 /// The external port of the router that leads to WireGuard's, and the lifetime of the mapping in seconds.
 type Granted = (MappedPort, u32);
@@ -72,19 +72,25 @@ pub(super) struct Mapping {
 
 impl Mapping {
     /// Starts the task for a node with these addresses.
-    pub(super) fn start(addresses: watch::Receiver<Vec<IpAddr>>, port: u16, key: &KeyPair) -> Self {
+    pub(super) fn start(
+        addresses: watch::Receiver<Vec<IpAddr>>,
+        port: u16,
+        key: &KeyPair,
+        state_dir: &Path,
+    ) -> Self {
         let (tell, told) = watch::channel(None);
         let (nonce, renew) = (nonce(key), Arc::new(Notify::new()));
         let (requests, (preference, preferred)) = (renew.clone(), watch::channel(None));
+        let upnp = Upnp::new(state_dir);
         let task = tokio::spawn(async move {
             if let Some(port) = NonZeroU16::new(port) {
-                keep(addresses, preferred, port, nonce, &requests, tell).await;
+                keep(addresses, preferred, (port, nonce), &upnp, &requests, tell).await;
             }
         });
         Self { port: told, preference, renew, seen: BTreeSet::new(), task }
     }
 
-    /// Without a preference the router is not asked, and a mapping that it has granted expires.
+    /// Without a preference no mapping is asked for, and one that the router has granted expires or is removed.
     pub(super) fn prefer(&self, preference: Option<Preference>) {
         send_if_changed(&self.preference, preference);
     }
@@ -113,14 +119,14 @@ impl Drop for Mapping {
 async fn keep(
     mut addresses: watch::Receiver<Vec<IpAddr>>,
     mut preferred: watch::Receiver<Option<Preference>>,
-    port: NonZeroU16,
-    nonce: Nonce,
+    (port, nonce): (NonZeroU16, Nonce),
+    upnp: &Upnp,
     renew: &Notify,
     tell: watch::Sender<Option<MappedPort>>,
 ) {
     let (mut held, mut failures) = (None::<(MappedPort, Instant)>, 0_u32);
     let mut last_port = None;
-    while let Ok(Some(preference)) = preferred.wait_for(Option::is_some).await.map(|known| *known) {
+    while let Some(preference) = needed(&mut preferred, upnp).await {
         last_port = held.map(|(mapped, _)| mapped.port).or(last_port).or(preference.held);
         let ports = external_ports(last_port, preference.is_relay.then_some(port.get()), nonce);
         // A node with a public address needs no mapping.
@@ -129,7 +135,7 @@ async fn keep(
             IpAddr::V4(_) | IpAddr::V6(_) => None,
         });
         let granted = match own.zip(router().await) {
-            Some((own, router)) => ask(router, own, port, &ports, nonce).await,
+            Some((own, router)) => ask(router, own, (port, nonce), &ports, upnp).await,
             None => None,
         };
         let lease = granted.map(|(_, seconds)| Duration::from_secs(seconds.into()));
@@ -156,6 +162,31 @@ async fn keep(
     }
 }
 
+/// Waits until a mapping is needed, and meanwhile removes one that does not expire. `None` when the mesh has ended.
+async fn needed(preferred: &mut watch::Receiver<Option<Preference>>, upnp: &Upnp) -> Option<Preference> {
+    let mut has_warned = false;
+    loop {
+        let wait = async { preferred.wait_for(Option::is_some).await.ok().and_then(|known| *known) };
+        if let Ok(preference) = timeout(UNUSED, wait).await {
+            return preference;
+        }
+        if let Err(error) = upnp.remove_permanent().await
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            upnp::warn_of_leftover(&error);
+        }
+    }
+}
+
+/// Removes a mapping that does not expire. A router that is gone must not keep the node from being removed.
+pub(super) async fn cleanup(state_dir: &Path) -> anyhow::Result<()> {
+    let upnp = Upnp::new(state_dir);
+    upnp.remove_permanent().await.or_else(|error| {
+        upnp::warn_of_leftover(&error);
+        upnp.forget()
+    })
+}
+
 /// The mapping nonce, by which a PCP server recognises the owner of a mapping (RFC 6887, section 11.2). It is derived
 /// from the node's key, so that the next agent of this node can renew the mapping.
 fn nonce(key: &KeyPair) -> Nonce {
@@ -175,9 +206,9 @@ async fn router() -> Option<Ipv4Addr> {
 async fn ask(
     router: Ipv4Addr,
     own: Ipv4Addr,
-    port: NonZeroU16,
+    (port, nonce): (NonZeroU16, Nonce),
     external_ports: &[u16],
-    nonce: Nonce,
+    upnp: &Upnp,
 ) -> Option<Granted> {
     let timing =
         TimeoutConfig { initial_timeout: PATIENCE, max_retries: REPETITIONS, max_retry_timeout: None };
@@ -207,7 +238,7 @@ async fn ask(
         }
         Err(error) => tracing::debug!(%error, %router, "no mapping by NAT-PMP"),
     }
-    match by_upnp(router, SocketAddr::from((own, port.get())), external_ports).await {
+    match upnp.map(router, SocketAddr::from((own, port.get())), external_ports).await {
         Ok(granted) => Some(granted),
         Err(error) => {
             tracing::debug!(error = format!("{error:#}"), %router, "no mapping by UPnP");
@@ -229,36 +260,6 @@ fn external_ports(held: Option<u16>, own: Option<u16>, nonce: Nonce) -> Vec<u16>
     let derived = nonce.map(|word| first + u16::try_from(word % u32::from(count)).unwrap_or_default());
     let others = own.into_iter().chain(derived).filter(|port| Some(*port) != held);
     held.into_iter().chain(others).collect()
-}
-
-/// Accepts only an answer of the router itself, because any host on the network can claim to be a UPnP gateway.
-async fn by_upnp(router: Ipv4Addr, own: SocketAddr, ports: &[u16]) -> anyhow::Result<Granted> {
-    let search = |unicast: Option<Ipv4Addr>| {
-        let mut options = SearchOptions::default();
-        options.bind_addr = SocketAddr::new(own.ip(), 0);
-        options.timeout = Some(SEARCH);
-        options.broadcast_address.set_ip(unicast.map_or(options.broadcast_address.ip(), IpAddr::from));
-        search_gateway(options)
-    };
-    let mut found = search(None).await?;
-    if found.addr.ip() != router {
-        // Another gateway has answered first.
-        found = search(Some(router)).await?;
-    }
-    anyhow::ensure!(found.addr.ip() == router, "{} is not this node's router", found.addr);
-    for &port in ports {
-        let add = |lease| found.add_port(PortMappingProtocol::UDP, port, own, lease, NAME);
-        let added = match add(LEASE).await {
-            // Some routers support only mappings without an expiry.
-            Err(AddPortError::OnlyPermanentLeasesSupported) => add(0).await,
-            added => added,
-        };
-        if !matches!(added, Err(AddPortError::PortInUse)) {
-            added?;
-            return Ok((mapped(port, found.get_external_ip().await.ok()), LEASE));
-        }
-    }
-    anyhow::bail!("the ports {ports:?} are mapped to other hosts")
 }
 
 #[cfg(test)]
@@ -314,7 +315,14 @@ mod tests {
             for _ in ["an agent", "the next one"] {
                 let key = KeyPair::at(&directory.path().join("key")).unwrap();
                 let port = NonZeroU16::new(51820).unwrap();
-                let granted = ask(router, Ipv4Addr::LOCALHOST, port, &[51821], nonce(&key)).await;
+                let granted = ask(
+                    router,
+                    Ipv4Addr::LOCALHOST,
+                    (port, nonce(&key)),
+                    &[51821],
+                    &Upnp::new(directory.path()),
+                )
+                .await;
                 let expected = MappedPort::new(51821, "198.51.100.1".parse().ok());
                 assert_eq!(granted, Some((expected, LEASE_OF_ROUTER)), "version {version}");
             }

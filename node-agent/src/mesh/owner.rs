@@ -35,7 +35,7 @@ pub(super) struct Owner<'a> {
     scout: Scout,
     probes: Probes,
     resolver: Resolver,
-    mapping: Option<Mapping>,
+    mapping: Mapping,
     last: LastKnown,
     says: &'a watch::Sender<Says>,
     metrics: &'a MeshMetrics,
@@ -63,7 +63,7 @@ impl<'a> Owner<'a> {
         };
         Self {
             state: State::new(settings, ground.opened(), nodes, last.nodes(), says.borrow().clone()),
-            mapping: means.maps.then(|| Mapping::start(means.addresses.clone(), means.port, &ground.key)),
+            mapping: Mapping::start(means.addresses.clone(), means.port, &ground.key, &means.state_dir),
             means,
             ground,
             reading: Reading::default(),
@@ -79,8 +79,7 @@ impl<'a> Owner<'a> {
 
     pub(super) async fn run(mut self, heard: &mut mpsc::Receiver<Heard>, shutdown: &CancellationToken) {
         let Means { mut addresses, mut gateways, mut vips, mut tls_link, .. } = self.means.clone();
-        let mut mapped =
-            self.mapping.as_ref().map_or_else(|| watch::channel(None).1, |mapping| mapping.port.clone());
+        let mut mapped = self.mapping.port.clone();
         let (mut resolved, mut filter) = (self.resolver.found.clone(), self.ground.overlay.watch_filter());
         self.update(Event::Addresses(addresses.borrow_and_update().clone()));
         self.update(Event::Vips(vips.borrow_and_update().clone()));
@@ -164,7 +163,7 @@ impl<'a> Owner<'a> {
                     self.last.save_if_members_changed(self.state.nodes.iter());
                 }
                 Effect::RestartScout => self.scout.restart(),
-                Effect::RenewMapping => self.mapping.iter().for_each(Mapping::renew),
+                Effect::RenewMapping => self.mapping.renew(),
                 Effect::FullPass => self.next_full_pass = Instant::now(),
             }
         }
@@ -180,7 +179,7 @@ impl<'a> Owner<'a> {
     }
 
     fn prefer_mapping(&self) {
-        self.mapping.iter().for_each(|mapping| mapping.prefer(self.state.mapping_preference()));
+        self.mapping.prefer(self.state.mapping_preference().filter(|_| self.means.maps));
     }
 
     fn take_answers(&mut self) {
@@ -311,7 +310,7 @@ impl<'a> Owner<'a> {
         if let Some((nat, seen)) =
             self.scout.look(&observers, own, self.state.nat(), self.state.longest_rtt())
         {
-            self.mapping.iter_mut().for_each(|mapping| mapping.seen_at(&seen));
+            self.mapping.seen_at(&seen);
             self.update(Event::Scouted(nat, seen));
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use litek8s_compat::{seed, within};
-use litek8s_lab::{Home, Layout, Member, Nat};
+use litek8s_lab::{Home, Layout, Member, Nat, Role};
 
 use super::super::homes::{GUARD, Mesh, map_ports};
 use super::super::soak::Random;
@@ -63,6 +63,17 @@ async fn a_upnp_mapping_is_made_late_and_again_after_the_routers_restart() -> Re
     mesh.cluster.lab.router_on(&HOME).await?;
     let _service = map_ports(&mesh.cluster, &HOME, false)?;
     is_mapped().context("the router has restarted")?;
+
+    // This router grants an expiry, so the record of a mapping without one is put in place.
+    let (program, state_dir) = (mesh.cluster.program(), mesh.cluster.lab.state_dir(one));
+    std::fs::write(state_dir.join("port-mapping.json"), include_str!("../../../releases/port-mapping.json"))?;
+    let agent = mesh.cluster.lab.process(Role::Agent, one)?;
+    mesh.cluster.lab.kill(Role::Agent, one)?;
+    within(GUARD, "the agent to end", || (!agent.alive()).then_some(()).context("it runs"))?;
+    mesh.cluster
+        .run(one, &["sh", "-c", &format!("{program:?} agent --cleanup --state-dir {state_dir:?}")])?;
+    let rules = mesh.cluster.run(&HOME, &["nft", "list", "chain", "inet", "upnp", "mapped"])?;
+    ensure!(!rules.contains("dnat"), "the cleanup has left the mapping: {rules}");
     mesh.cluster.passed()
 }
 
