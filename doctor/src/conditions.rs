@@ -15,7 +15,7 @@ use crate::inspect::objects::controller;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use crate::events::excerpt;
+use crate::events::{excerpt, with_words};
 use crate::evidence::{Kinds, Object};
 use crate::{Area, Finding, Report, Severity};
 
@@ -100,10 +100,10 @@ fn finding(object: &Object, now: Timestamp) -> Option<Finding> {
     let (_, condition) = failed.min_by_key(|(rank, _)| *rank)?;
     let [kind, status, reason, words] =
         ["type", "status", "reason", "message"].map(|field| text(condition, field));
-    let message = format!("{kind} is {status}: {words}");
+    let message = excerpt(&format!("{kind} is {status}"));
     let reason = if reason.is_empty() { "ConditionFailed" } else { reason };
-    let message = excerpt(message.trim_end_matches([':', ' ']));
-    Some(Finding::new(Severity::Warning, Area::Runtime, &object.title, &excerpt(reason), message))
+    let finding = Finding::new(Severity::Warning, Area::Runtime, &object.title, &excerpt(reason), message);
+    Some(with_words(finding, words))
 }
 
 #[cfg(test)]

@@ -16,6 +16,10 @@ pub(crate) const VOLUME_COMMAND: &str = "litek8s volume";
 /// Likewise.
 pub(crate) const RESTORE_COMMAND: &str = "litek8s restore";
 
+/// The phrases after which Kubernetes repeats another program's words.
+const RELAYING: [&str; 4] =
+    ["rpc error", "failed to provision volume", "denied the request", "denied request"];
+
 /// By the UID of their object, the oldest first.
 pub(crate) struct Warnings<'a>(BTreeMap<&'a str, Vec<&'a Event>>);
 
@@ -66,6 +70,20 @@ pub(crate) fn excerpt(text: &str) -> String {
 /// The finding with what a probe, a hook or a container runtime has reported. See [`crate::inspect::Quotation`].
 pub(crate) fn with_error(finding: Finding, error: &str) -> Finding {
     finding.quoting("the error is", &excerpt(error))
+}
+
+/// The finding with the message of an Event or a condition that any controller may have written. A controller that
+/// fails to use a Secret's value often repeats it.
+pub(crate) fn with_words(finding: Finding, words: &str) -> Finding {
+    finding.quoting("its message is", &excerpt(words.trim()))
+}
+
+/// Moves what a CSI driver, a provisioner, a webhook or a policy has said from the message to the output.
+pub(crate) fn set_relayed_words_apart(mut finding: Finding) -> Finding {
+    let end = |phrase: &&str| finding.message.find(phrase).map(|start| start + phrase.len());
+    let Some(end) = RELAYING.iter().filter_map(end).min() else { return finding };
+    let words = finding.message.split_off(end);
+    finding.quoting("the rest of the message is", words.trim_start_matches([':', ' ']))
 }
 
 /// Whether `message` contains the name or title of an object as whole words, however the sentence around it is worded.

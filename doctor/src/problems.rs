@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use kube::Client;
 use tokio::time::Instant;
 
+use crate::events::set_relayed_words_apart;
 use crate::evidence::{self, Evidence, Kinds};
 use crate::report::namespace_of;
 use crate::{Area, Finding, Inquiry, Mode, Report, Severity, Snapshot, judge, servers};
@@ -98,7 +99,9 @@ impl Problems {
         // A report shows this only in its table of backups.
         report.need(&cluster.backup_configs, Area::Runtime, "the backups");
         let (causes, keys) = (Causes::new(cluster), Keys::new(cluster, kinds));
-        let findings = Vec::from_iter(report.findings.into_iter().map(|found| causes.link(found)));
+        let findings = Vec::from_iter(
+            report.findings.into_iter().map(|found| set_relayed_words_apart(causes.link(found))),
+        );
         let mut problems = Self {
             unsettled: unsettled(cluster),
             listed: (!kinds.unread.is_empty())

@@ -7,7 +7,7 @@ use crate::inspect::objects::{last_seen, pod_condition};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 
-use crate::events::{excerpt, with_error};
+use crate::events::{excerpt, with_error, with_words};
 use crate::evidence::Kinds;
 use crate::{Area, Finding, Report, Severity, Snapshot, conditions};
 
@@ -51,9 +51,12 @@ pub(crate) fn check(cluster: &Snapshot, kinds: &Kinds, report: &mut Report) {
         let is_outdated =
             changes.get(&object).copied().flatten() >= Some(last) || is_over(cluster, event, last);
         if !is_outdated && failing.insert(object.clone()) {
-            let message = format!("{message} ({count} times, last at {last:.0})");
+            // Only a quotation of a container has a summary that is known to be harmless.
+            let (what, words) =
+                if output.is_empty() { ("a warning is repeated", summary) } else { (&*message, "") };
+            let message = format!("{what} ({count} times, last at {last:.0})");
             let finding = Finding::new(Severity::Warning, Area::Runtime, object, &excerpt(reason), message);
-            report.add(with_error(finding, output));
+            report.add(with_error(with_words(finding, words), output));
         }
     }
 }

@@ -16,6 +16,7 @@ use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
 use kube::ResourceExt;
 use litek8s_podspec::claim_name;
 
+use crate::events::with_error;
 use crate::runtime::pods;
 use crate::servers::is_litek8s;
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -99,9 +100,9 @@ fn failed_attachment(attachment: &VolumeAttachment) -> Option<Finding> {
         Some(volume) => format!("PersistentVolume {volume}"),
         None => format!("VolumeAttachment {}", attachment.name_any()),
     };
-    let cause = error.message.as_deref().unwrap_or("no cause is given");
-    let message = format!("{} failed to {action} {}: {cause}", spec.attacher, spec.node_name);
+    let message = format!("{} failed to {action} {}", spec.attacher, spec.node_name);
     let finding = Finding::new(Severity::Warning, Area::Runtime, object, reason, message);
+    let finding = with_error(finding, error.message.as_deref().unwrap_or_default());
     Some(finding.with_cure("read the log of the driver's controller; its attacher keeps retrying"))
 }
 
@@ -192,15 +193,16 @@ mod tests {
     #[test]
     fn only_the_error_of_an_attachments_current_step_is_reported() {
         for (deleted, attached, error, expected) in [
-            (None, false, "attachError", Some("disk failed to attach the volume to a: busy")),
+            (None, false, "attachError", Some("disk failed to attach the volume to a")),
             (None, true, "attachError", None),
             (Some(EARLIER), false, "attachError", None),
-            (Some(EARLIER), true, "detachError", Some("disk failed to detach the volume from a: busy")),
+            (Some(EARLIER), true, "detachError", Some("disk failed to detach the volume from a")),
         ] {
             let attachment = json!({"metadata": {"deletionTimestamp": deleted},
                 "spec": {"attacher": "disk", "nodeName": "a", "source": {"persistentVolumeName": "pv"}},
                 "status": {"attached": attached, error: {"message": "busy"}}});
             let finding = failed_attachment(&from_value(attachment).unwrap());
+            assert!(finding.iter().all(|finding| finding.output == "the error is: \"busy\""));
             assert_eq!(finding.map(|finding| finding.message).as_deref(), expected);
         }
     }

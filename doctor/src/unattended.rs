@@ -18,7 +18,7 @@ use kube::ResourceExt;
 use litek8s_crds::names;
 
 use crate::conditions::GRACE;
-use crate::events::excerpt;
+use crate::events::with_words;
 use crate::evidence::{Kinds, Object, Progress};
 use crate::{Area, Finding, Report, Severity, Snapshot, services};
 
@@ -62,11 +62,9 @@ fn waiting(object: &Object, now: Timestamp) -> Option<Finding> {
             "NoStatus",
             format!("no controller has written a status for this object since {since:.0}"),
         ),
-        Progress::Pending(words) => (
-            Severity::Warning,
-            "NotObserved",
-            format!("no controller has accepted this object: {}", excerpt(words)),
-        ),
+        Progress::Pending(_) => {
+            (Severity::Warning, "NotObserved", "no controller has accepted this object".to_owned())
+        }
         Progress::Behind { observed, present } => (
             Severity::Warning,
             "NotObserved",
@@ -74,7 +72,11 @@ fn waiting(object: &Object, now: Timestamp) -> Option<Finding> {
         ),
     };
     let cure = "check that a controller for this kind is installed and running, and read its log";
-    Some(Finding::new(severity, Area::Runtime, &object.title, reason, message).with_cure(cure))
+    let words = if let Progress::Pending(words) = &object.progress { words.as_str() } else { "" };
+    Some(
+        with_words(Finding::new(severity, Area::Runtime, &object.title, reason, message), words)
+            .with_cure(cure),
+    )
 }
 
 #[cfg(test)]

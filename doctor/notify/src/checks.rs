@@ -10,7 +10,7 @@ use crate::tracker::Found;
 /// The most consequences that a problem lists. It only counts the others.
 const MAX_EFFECTS: usize = 3;
 
-/// What containers have printed is left out unless `with_output`.
+/// What containers have printed and other controllers have said is left out unless `with_output`.
 pub(crate) fn found(problems: &Problems, with_output: bool) -> Vec<Found> {
     let convert = |found: &litek8s_doctor::problems::Problem| {
         let effect =

@@ -81,9 +81,9 @@ pub struct Finding {
     pub object: String,
     /// One CamelCase word, for programs.
     pub reason: String,
-    /// What was observed, and its cause. It has nothing that a container has printed.
+    /// What was observed, and its cause. It has nothing that a container has printed, or an unknown controller has said.
     pub message: String,
-    /// Continues the message with what a container has printed, which can have the values of Secrets.
+    /// Continues the message with the words of such a program, which can have the values of Secrets.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub output: String,
     /// What to do; empty if the message says it.

@@ -266,3 +266,39 @@ fn what_a_container_has_printed_is_only_in_the_output() {
         assert!(!format!("{problems:?}").contains("hunter2"), "{problems:?}");
     }
 }
+
+#[test]
+fn what_another_controller_has_said_is_only_in_the_output() {
+    let check = |cluster: &Snapshot, kinds: &Kinds| {
+        let mut problems = evaluate(cluster, kinds).found;
+        let problem = problems.iter_mut().find(|problem| problem.output.contains("hunter2"));
+        problem.unwrap_or_else(|| panic!("{:?}", cluster.warnings.iter().next())).output.clear();
+        assert!(!format!("{problems:?}").contains("hunter2"), "{problems:?}");
+    };
+    let failed = json!({"type": "Ready", "status": "False", "reason": "R", "message": "hunter2", "lastTransitionTime": OLD});
+    let widget = json!({"metadata": {"name": "w"}, "status": {"conditions": [failed]}});
+    let objects = Vec::from_iter(crate::evidence::Object::new("Widget", &widget));
+    check(&with_pods(json!([])), &Kinds { objects, unread: Vec::new() });
+
+    for (kind, container, reason, event) in [
+        ("Widget", running(OLD, true), "SyncFailed", "the password hunter2 is wrong"),
+        ("Pod", running(OLD, true), "RotationFailed", "hunter2"),
+        ("Pod", running(OLD, false), "RotationFailed", "hunter2"),
+        (
+            "Pod",
+            waiting("ContainerCreating"),
+            "FailedMount",
+            "SetUp failed: rpc error: desc = -o pass=hunter2",
+        ),
+        ("Pod", waiting("ContainerCreating"), "FailedAttachVolume", "Attach failed: rpc error: hunter2"),
+    ] {
+        let mut pod = replica("web-1-a", "a", OLD, container);
+        pod["metadata"]["uid"] = "p".into();
+        pod["status"]["conditions"][0]["lastTransitionTime"] = OLD.into();
+        let mut cluster = with_pods(json!([pod]));
+        cluster.warnings = all(json!([{"metadata": {}, "reason": reason, "message": event, "count": 9,
+            "involvedObject": {"kind": kind, "namespace": "n", "name": "web-1-a", "uid": "p"},
+            "firstTimestamp": MINUTES_AGO, "lastTimestamp": "2026-01-01T00:59:59Z"}]));
+        check(&cluster, &Kinds::default());
+    }
+}

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use super::crashes::spec_of;
 use super::failed_probes;
 use super::pods::{GRACE, finding, mount_fix, read_log, setup_fix};
-use crate::events::{Warnings, with_error};
+use crate::events::{Warnings, with_error, with_words};
 use crate::inspections::Inspection;
 use crate::report::Problem;
 use crate::report::log::Log;
@@ -72,13 +72,15 @@ pub(super) fn not_ready(
     probe("Startup probe").or_else(|| running_init_container(pod)).or_else(|| {
         let warning = warnings.newest_since(&pod.metadata, &[""], Some(since));
         let warning = warning.map(|(reason, words)| (reason, Quotation::of_pod(reason, words)));
-        let output = warning.map_or("", |(_, words)| words.output);
-        let warning =
-            warning.map(|(reason, words)| format!("; the last warning was {reason}: {}", words.summary));
+        let (words, output) = match warning {
+            Some((_, Quotation { summary, output: "" })) => (summary, ""),
+            _ => ("", warning.map_or("", |(_, words)| words.output)),
+        };
+        let warning = warning.map(|(reason, _)| format!("; the last warning was {reason}"));
         let message = format!("the pod has not been ready since {since:.0}{}", warning.unwrap_or_default());
         let log = unready.iter().find(|one| started(one).is_some()).map(|one| Log::of(pod, &one.name));
         let finding = finding(pod, "PodNotReady", message, setup_fix(pod, "")).following(claims::of(pod));
-        Some(Problem { finding: with_error(finding, output), log })
+        Some(Problem { finding: with_error(with_words(finding, words), output), log })
     })
 }
 
