@@ -228,6 +228,7 @@ mod tests {
                 json!({"claims": {"n/db": same_disk}}),
                 "warning BackupConfig default: RepositoryOnSameDisk",
             ),
+            (false, json!({"server": same_disk}), "warning BackupConfig default: RepositoryOnSameDisk"),
             (
                 false,
                 json!({"deletionRefusedTime": TIME}),

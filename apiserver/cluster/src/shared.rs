@@ -70,6 +70,11 @@ impl Shared {
         Self { data_dir: data_dir.to_owned(), paths, ..Self::default() }
     }
 
+    /// The server's data directory.
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
     /// With the tokens that the files have at the start.
     pub fn with_tokens(self, tokens: Vec<JoinToken>) -> Self {
         Self { tokens: Mutex::new(tokens), unrecorded: true.into(), ..self }

@@ -4,6 +4,7 @@
 //!
 //! - `AgentTooOld`: The node's agent must be upgraded.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +62,8 @@ impl RemoteJob {
                 Some(self.post(owner, &format!("/{GRANT_PATH}"), full(json!(grant).to_string())).await?);
         }
         let mut content = None;
-        if let Task::StoreServer { bytes, .. } = &mut job.task {
+        if let Task::StoreServer { bytes, data_dir, .. } = &mut job.task {
+            *data_dir = self.only_data_dir();
             let passphrase = Passphrase::normalize(&start.passphrase).map_err(|error| {
                 Error::Refused(Cause::new(
                     Reason::InvalidConfig,
@@ -88,6 +90,13 @@ impl RemoteJob {
         let line = stream::iter([Ok(Bytes::from(format!("{}\n", json!(job))))]);
         let body = streamed(line.chain(stream::iter(content).flatten()).err_into());
         self.post(&self.node, &format!("{JOBS_PATH}/{}", self.id), body).await
+    }
+
+    /// This server's data directory, if it is on the job's node and no other server has a copy. A witness has none.
+    fn only_data_dir(&self) -> Option<PathBuf> {
+        let servers = self.api.replica.members().iter().filter(|member| !member.witness).count();
+        let is_only_copy = servers <= 1 && self.api.servers.own().name == self.node;
+        std::path::absolute(self.api.shared.data_dir()).ok().filter(|_| is_only_copy)
     }
 
     async fn post<T: DeserializeOwned>(&self, node: &str, path: &str, body: Body) -> Result<T, Error> {

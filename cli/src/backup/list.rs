@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use litek8s_command::AllNamespaces;
 use litek8s_command::output::{Output, columns, describe_size};
+use litek8s_crds::backup::BackupConfigStatus;
 use litek8s_protocol::backup::Snapshot;
 
 use super::run::warn_of_same_disk;
@@ -38,7 +39,11 @@ impl List {
         let rows = backups.iter().map(|backup| row(backup, catalog.other_owner(backup)));
         self.output.format.print(columns(["ID", "CLAIM", "TIME", "AGE", "SIZE", "NODE"], rows), &backups)?;
         let status = jobs::config(&jobs.client).await?.status.unwrap_or_default();
-        warn_of_same_disk(&status, |claim| backups.iter().any(|it| it.tags.claim == claim));
+        warn_of_same_disk(&status, |name| {
+            backups.iter().any(|it| {
+                name == if it.tags.server { BackupConfigStatus::CLUSTER_STATE } else { &it.tags.claim }
+            })
+        });
         Ok(())
     }
 }

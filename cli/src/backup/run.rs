@@ -125,7 +125,7 @@ fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Res
     for (claim, reason) in status.not_covered.iter().filter(|(_, it)| claims.is_empty() && it.is_at_risk()) {
         errln!("warning: {claim} is not backed up, because {reason}");
     }
-    warn_of_same_disk(status, |claim| tasks.iter().any(|(label, _)| *label == claim));
+    warn_of_same_disk(status, |name| claims.is_empty() || claims.iter().any(|claim| claim == name));
     if let Some(failure) = &status.maintenance.failure {
         errln!("warning: failed to maintain the repository: {}", failure.message);
     }
@@ -136,9 +136,10 @@ fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Res
     Ok(())
 }
 
-/// Names the claims among the listed ones whose backups would be lost together with their volumes.
+/// Names the listed claims, and the cluster state, whose backups would be lost together with their data.
 pub(super) fn warn_of_same_disk(status: &BackupConfigStatus, is_listed: impl Fn(&str) -> bool) {
-    let claims = name_some(&status.claims_on_same_disk().filter(|claim| is_listed(claim)).cloned().collect());
+    let claims =
+        name_some(&status.all_on_same_disk().filter(|name| is_listed(name)).map(str::to_owned).collect());
     if !claims.is_empty() {
         errln!(
             "warning: these backups do not protect {claims}, because the repository {} is on the same disk. Move it \

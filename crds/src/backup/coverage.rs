@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum State {
     /// Its last backup is intact, as far as is known.
     BackedUp,
-    /// Its last backup is intact, but is on the disk of its volume, and would be lost together with it.
+    /// Its last backup is intact, but is on the disk of its volume or of the only server, and would be lost with it.
     SameDisk,
     /// It has no backup yet.
     NoBackup,

@@ -72,6 +72,9 @@ pub struct BackupConfigStatus {
 }
 
 impl BackupConfigStatus {
+    /// What messages call the content of the server's snapshot.
+    pub const CLUSTER_STATE: &str = "the cluster state";
+
     /// All tasks, in the order of a run.
     pub fn tasks(&self) -> impl Iterator<Item = &Task> {
         [&self.repository].into_iter().chain(self.claims.values()).chain([&self.server, &self.maintenance])
@@ -102,6 +105,12 @@ impl BackupConfigStatus {
     /// The claims in the state [`State::SameDisk`].
     pub fn claims_on_same_disk(&self) -> impl Iterator<Item = &String> {
         self.claims.iter().filter(|(_, task)| self.state_of(task) == State::SameDisk).map(|(claim, _)| claim)
+    }
+
+    /// Those claims, and [`Self::CLUSTER_STATE`] if the server is in that state too.
+    pub fn all_on_same_disk(&self) -> impl Iterator<Item = &str> {
+        let server = (self.state_of(&self.server) == State::SameDisk).then_some(Self::CLUSTER_STATE);
+        self.claims_on_same_disk().map(String::as_str).chain(server)
     }
 }
 
@@ -212,7 +221,7 @@ pub struct Backup {
     /// Whether it leaves out [some paths](super::ANNOTATION_EXCLUDE).
     #[serde(default, skip_serializing_if = "Not::not")]
     pub has_exclusions: bool,
-    /// Whether it is on the same disk as the claim's volume.
+    /// Whether it is on the same disk as the claim's volume, or as the data of the only server.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub on_same_disk: bool,
     /// Whether a repair has found that it lacks data.

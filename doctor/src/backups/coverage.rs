@@ -35,7 +35,7 @@ fn not_covered(config: &BackupConfig, status: &BackupConfigStatus) -> Option<Fin
 }
 
 fn same_disk(config: &BackupConfig, status: &BackupConfigStatus) -> Option<Finding> {
-    let claims = name_some(status.claims_on_same_disk().cloned())?;
+    let claims = name_some(status.all_on_same_disk().map(str::to_owned))?;
     let message = format!(
         "the repository at {} is on the same disk as {claims}, so a failure of that disk would destroy the data and its \
          backups together",

@@ -114,7 +114,7 @@ fn backed_up(status: &BackupConfigStatus, inputs: &Inputs) -> Verdict {
 /// holds nevertheless, because scripts wait for it to know that a run has succeeded, and alerts take `False` for a failure.
 fn coverage(status: &BackupConfigStatus, inputs: &Inputs) -> Cause {
     let Inputs { claims, unsupported, .. } = inputs;
-    let exposed = name_some(&status.claims_on_same_disk().cloned().collect());
+    let exposed = name_some(&status.all_on_same_disk().map(str::to_owned).collect());
     if !exposed.is_empty() {
         let message = format!(
             "the backups have succeeded, but do not protect {exposed} from a disk failure, because the repository \

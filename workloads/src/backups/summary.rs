@@ -18,7 +18,7 @@ pub struct Summary {
     pub verified: BTreeMap<String, Option<Timestamp>>,
     /// By `NAMESPACE/NAME`: the state of each of those claims, and the reason why each other claim is not covered.
     pub states: BTreeMap<String, String>,
-    /// The last backup of the server.
+    /// The last backup of the server, unless it is on the disk of the only server.
     pub server: Option<Timestamp>,
     /// The scheduled time before the latest. A backup that is older has missed a whole period.
     pub overdue_before: Option<Timestamp>,
@@ -53,7 +53,7 @@ impl Summary {
                 .collect(),
             verified: tasks.clone().map(|(name, task)| (name, task.and_then(verified))).collect(),
             claims: tasks.map(|(name, task)| (name, task.and_then(protecting))).collect(),
-            server: last(&status.server),
+            server: protecting(&status.server),
             overdue_before,
             conditions: status.conditions,
         }

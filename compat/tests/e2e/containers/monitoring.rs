@@ -4,7 +4,7 @@
 use std::io::Read;
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::ops::RangeInclusive;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -50,7 +50,18 @@ async fn prometheus_reads_all_nodes_and_nobody_else_does() -> Result<()> {
             ("certificates", a_client_certificate_counts_until_it_is_revoked),
         ],
     )?;
+    a_backup_on_the_only_servers_disk_is_not_counted(&cluster)?;
     cluster.passed()
+}
+
+fn a_backup_on_the_only_servers_disk_is_not_counted(cluster: &Cluster) -> Result<()> {
+    let (home, repository) =
+        (tempfile::tempdir()?, cluster.lab.state_dir(&Member::Server).join("repository"));
+    let mut init = Command::new(cluster.program());
+    init.args(["backup", "init", "--node", "server"]).arg(repository).current_dir(&home);
+    let printed = String::from_utf8(init.env("KUBECONFIG", cluster.lab.kubeconfig()).output()?.stderr)?;
+    ensure!(printed.contains("do not protect the cluster state"), "{printed}");
+    cluster.api().await_value(&["backupconfig", "default"], "{.status.server.state}", "SameDisk")
 }
 
 async fn a_taken_port_is_opened_later(cluster: &Cluster) -> Result<()> {

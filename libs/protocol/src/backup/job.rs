@@ -1,5 +1,7 @@
 //! What a node is asked to do.
 
+use std::path::PathBuf;
+
 use crate::peer::Ticket;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +48,9 @@ pub enum Task {
         tags: Tags,
         /// The file's length. A body of another length starts no job.
         bytes: u64,
+        /// The server's data directory, if the cluster's only server is this node.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        data_dir: Option<PathBuf>,
     },
     /// `restic check`. It takes the exclusive lock.
     Check {

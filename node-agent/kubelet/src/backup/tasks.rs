@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::Handle;
 use super::claims::Claims;
+use super::disks::share_a_disk;
 use super::files::{self, Spool};
 use super::lane::{Lane, Lanes};
 use crate::host::Host;
@@ -147,14 +148,17 @@ impl Work {
                 outcome.saved =
                     Claims { host, job: handle, request, runtime }.back_up(restic, self.folder.as_deref())?;
             }
-            (Task::StoreServer { tags, bytes }, Some(spool)) => {
+            (Task::StoreServer { tags, bytes, data_dir }, Some(spool)) => {
                 let (mut tags, time) = (tags.clone(), Timestamp::now());
                 (tags.node, tags.bytes, tags.moment) =
                     (host.client.node_name().to_owned(), *bytes, format!("{time:.3}"));
                 let id = restic.store_server(&spool.0, &tags, &|done| {
                     handle.report(Progress::new(Phase::Uploading, done, *bytes))
                 })?;
-                outcome.saved.push(Saved::new(String::new(), id, Time(time), *bytes));
+                let mut saved = Saved::new(String::new(), id, Time(time), *bytes);
+                let both = self.folder.as_ref().zip(data_dir.as_ref());
+                saved.on_same_disk = both.is_some_and(|(folder, data_dir)| share_a_disk(folder, data_dir));
+                outcome.saved.push(saved);
             }
             (Task::Check { read_data }, _) => restic.check(read_data.as_deref())?,
             (Task::Measure, _) => outcome.repository_bytes = Some(restic.measure()?),

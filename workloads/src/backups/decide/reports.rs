@@ -147,7 +147,7 @@ impl Pass<'_> {
         (backup.has_exclusions, backup.on_same_disk) = (saved.has_exclusions, saved.on_same_disk);
         backup.frozen_milliseconds = (*part != Part::Server).then_some(saved.freeze_milliseconds);
         let what = if *part == Part::Server { "the cluster state" } else { "the PVC" };
-        let place = if backup.on_same_disk { ", on the disk of its volume" } else { "" };
+        let place = if backup.on_same_disk { ", on the same disk as its data" } else { "" };
         self.record(
             part,
             "Normal",

@@ -33,7 +33,7 @@ impl Pass<'_> {
                 &[Part::Server],
                 &node,
                 "Starting",
-                wire::Task::StoreServer { tags: self.tags(), bytes: 0 },
+                wire::Task::StoreServer { tags: self.tags(), bytes: 0, data_dir: None },
             );
         } else if self.status.maintenance.pending && are_claims_done && !server.is_active() {
             self.start_maintenance(&node);

@@ -191,3 +191,17 @@ fn a_backup_on_the_disk_of_its_volume_is_not_counted_until_the_repository_has_mo
         assert!(summary.claims["app/files"].is_some());
     }
 }
+
+#[test]
+fn a_snapshot_on_the_disk_of_the_only_server_is_not_counted_until_the_repository_has_moved() {
+    let mut world = World::new();
+    // The server's snapshot has no volume.
+    for (volume, duration, state) in [(Some(""), "1m", "SameDisk"), (None, "24h", "BackedUp")] {
+        world.on_same_disk = volume;
+        world.run(duration);
+        let (status, summary) = (world.status(), Summary::of(&world.store.view(), world.now));
+        assert_eq!((world.condition(BACKED_UP), &*status.claims_backed_up), (format!("True {state}"), "2/2"));
+        assert_eq!(json!(status.server.state), state);
+        assert_eq!(summary.server.is_some(), volume.is_none());
+    }
+}
