@@ -1,4 +1,4 @@
-"""Relative links in Markdown lead to files and headings that exist."""
+"""Relative links in Markdown, and the pages that messages and comments name, lead to files and headings that exist."""
 
 import os
 import re
@@ -7,6 +7,14 @@ import sys
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 FENCE = re.compile(r"```.*?```", re.S)
+# A page by its path from the root. After a revision, as in `git show COMMIT:PATH`, it is a page of that revision.
+PAGE = re.compile(r"(?<![\w-])(?<![0-9a-f}]:)docs/[\w./-]+\.md(?:#[\w-]+)?")
+# The files that name pages which are not in this tree, and those pages' names.
+NOT_OURS = {
+    "doctor/notify/src/format.rs": {"alerts_api.md"},  # Alertmanager's
+    "scripts/docs_site.py": {"contents.md"},  # written while the site is built
+    "scripts/test_docs_site.py": {"guide.md", "forgotten.md"},  # made up by the test
+}
 
 
 def anchors(path):
@@ -17,7 +25,15 @@ def anchors(path):
     return {re.sub(r"[^\w\- ]", "", h.lower()).strip().replace(" ", "-") for h in headings}
 
 
-def problems(path):
+def problem(target, anchor):
+    if not os.path.exists(target):
+        return "no such file"
+    if anchor and target.endswith(".md") and anchor not in anchors(target):
+        return "no such heading"
+    return None
+
+
+def broken_links(path):
     with open(path, encoding="utf-8") as file:
         text = FENCE.sub("", file.read())
     for link in LINK.findall(text):
@@ -25,15 +41,22 @@ def problems(path):
             continue
         file_part, _, anchor = link.partition("#")
         target = os.path.normpath(os.path.join(os.path.dirname(path), file_part)) if file_part else path
-        if not os.path.exists(target):
-            yield f"{path}: {link}: no such file"
-        elif anchor and target.endswith(".md") and anchor not in anchors(target):
-            yield f"{path}: {link}: no such heading"
+        if found := problem(target, anchor):
+            yield f"{path}: {link}: {found}"
+
+
+def broken_mentions(path):
+    with open(path, encoding="utf-8", errors="replace") as file:
+        for number, line in enumerate(file, 1):
+            for mention in PAGE.findall(line):
+                target, _, anchor = mention.partition("#")
+                if os.path.basename(target) not in NOT_OURS.get(path, ()) and (found := problem(target, anchor)):
+                    yield f"{path}:{number}: {mention}: {found}"
 
 
 def main():
-    listed = subprocess.check_output(["git", "ls-files", "*.md"], text=True).split()
-    found = [problem for path in listed if os.path.exists(path) for problem in problems(path)]
+    listed = filter(os.path.isfile, subprocess.check_output(["git", "ls-files", "-z"], text=True).split("\0"))
+    found = [line for path in listed for line in (broken_links if path.endswith(".md") else broken_mentions)(path)]
     print("\n".join(found))
     sys.exit(1 if found else 0)
 
