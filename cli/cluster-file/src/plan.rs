@@ -5,6 +5,7 @@ mod tests;
 mod text;
 
 use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -13,8 +14,13 @@ use crate::api;
 use crate::facts::{DEFAULT_PORT, Facts, api_port};
 use crate::file::{ClusterFile, Machine, Role};
 use crate::record::{Progress, Record};
-use crate::release::Release;
+use crate::release::{Release, is_before};
 use crate::state::{Member, State};
+
+/// The oldest release whose servers and agents can run in one cluster with those of later releases.
+const OLDEST_PEER: &str = "0.4.0";
+/// The earliest version that no longer works with releases before [`OLDEST_PEER`].
+const AFTER_OLDEST_PEER: &str = "0.5.0-0";
 
 /// Everything that a plan depends on. Its slices have an element for each machine of the file.
 #[derive(Clone, Copy)]
@@ -96,6 +102,7 @@ impl Plan {
                 situation.release.version
             );
         }
+        situation.check_no_release_is_skipped()?;
         let has_cluster = situation.reachable().any(|(_, _, facts)| facts.data.contains(&Role::Server));
         if situation.state.is_none() && has_cluster {
             plan.start = situation.stopped_voters();
@@ -279,8 +286,8 @@ impl<'a> Situation<'a> {
         };
         install.leaves_quorum = member.is_some_and(|member| match role {
             Role::Agent => true,
-            Role::Witness => !member.is_witness() && has(Role::Server),
-            Role::Server => member.is_witness(),
+            Role::Witness => !member.witness && has(Role::Server),
+            Role::Server => member.witness,
         });
         Some(install)
     }
@@ -350,8 +357,43 @@ impl<'a> Situation<'a> {
         changes.collect()
     }
 
+    /// Machines change their version one at a time, so the old and the new one must work together. A single machine may
+    /// skip releases, because every release opens what earlier ones have stored.
+    fn check_no_release_is_skipped(&self) -> Result<()> {
+        let nodes = self.state.into_iter().flat_map(|state| &state.nodes);
+        let members = self.state.into_iter().flat_map(|state| state.members.keys());
+        let in_file = self.file.machines.iter().map(|machine| &machine.name);
+        let names: BTreeSet<&String> =
+            in_file.chain(members).chain(nodes.clone().map(|(name, _)| name)).collect();
+        if names.len() < 2 {
+            return Ok(());
+        }
+        // Only its Node tells the version of a machine that is unreachable, or not in the file.
+        let mut versions: BTreeMap<&String, &str> =
+            nodes.filter_map(|(name, node)| Some((name, node.release()?))).collect();
+        for (_, machine, facts) in self.reachable() {
+            if facts.services.is_empty() || facts.version.is_empty() {
+                versions.remove(&machine.name);
+            } else {
+                versions.insert(&machine.name, &facts.version);
+            }
+        }
+        let wanted = &self.release.version;
+        let skips = |old: &str, new: &str| is_before(old, OLDEST_PEER) && !is_before(new, AFTER_OLDEST_PEER);
+        let apart = versions.iter().filter(|(_, version)| skips(version, wanted) || skips(wanted, version));
+        let apart: Vec<String> = apart.map(|(name, version)| format!("{name} runs {version}")).collect();
+        ensure!(
+            apart.is_empty(),
+            "a cluster with several machines cannot skip release {OLDEST_PEER} on the way to {wanted}: {}. First set \
+             `release` to {OLDEST_PEER} and apply the file, and then do the same with {wanted}. If one of these \
+             machines is gone for good, remove it with `litek8s cluster remove`",
+            apart.join(", ")
+        );
+        Ok(())
+    }
+
     fn check_a_server_stays(&self, plan: &Plan) -> Result<()> {
-        let stays = |index: usize| self.member(index).is_some_and(|member| !member.is_witness());
+        let stays = |index: usize| self.member(index).is_some_and(|member| !member.witness);
         ensure!(
             self.state.is_none() || self.file.servers().any(stays) || plan.installs().next().is_none(),
             "none of the cluster's present servers is a server in the file. To move the server, first apply a file \

@@ -110,7 +110,7 @@ async fn remove(
         .await
         .context("failed to delete the Node")?;
     outln!("{name} is removed.");
-    if member.is_some_and(|member| !member.is_witness()) {
+    if member.is_some_and(|member| !member.witness) {
         outln!("Its disk still has the cluster's keys. Erase it before you give the machine away.");
     }
     Ok(true)
@@ -119,7 +119,7 @@ async fn remove(
 /// Refuses a machine without which the cluster would lose something.
 async fn check(api: &Api, state: &State, name: &str) -> Result<()> {
     ensure!(
-        state.members.values().any(|member| member.name != name && !member.is_witness()),
+        state.members.values().any(|member| member.name != name && !member.witness),
         "{name} is the cluster's only server. Add another one first, or run `litek8s uninstall` on each machine to \
          end the cluster"
     );

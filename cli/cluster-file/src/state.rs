@@ -28,15 +28,11 @@ pub(crate) struct Member {
     pub(crate) live: bool,
     /// Whether the quorum is lost without it.
     pub(crate) critical: Option<bool>,
-    /// Also true while a witness joins or leaves. Servers of 0.3.0 report only the role.
+    /// Also true while a witness joins or leaves.
     pub(crate) witness: bool,
 }
 
 impl Member {
-    pub(crate) fn is_witness(&self) -> bool {
-        self.witness || self.role == "witness"
-    }
-
     pub(crate) fn is_healthy(&self) -> bool {
         self.live && matches!(self.role.as_str(), "leader" | "voter" | "witness")
     }
@@ -76,6 +72,11 @@ impl Node {
                 IpAddr::V6(network) => std::net::Ipv6Addr::from_bits(network.to_bits() | 1).into(),
             }),
         }
+    }
+
+    /// The release of its agent; `None` for a kubelet, and for the first releases, which did not name themselves.
+    pub(crate) fn release(&self) -> Option<&str> {
+        Some(self.version.strip_suffix("-litek8s")?.split_once('+')?.1)
     }
 }
 

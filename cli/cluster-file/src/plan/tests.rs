@@ -183,6 +183,51 @@ fn an_upgrade_takes_a_snapshot_and_leaves_the_leader_and_the_agents_for_last() {
 }
 
 #[test]
+fn several_machines_cannot_skip_0_4_0() {
+    let mut world = World { release: release("0.5.0"), ..World::installed(&["server", "agent"]) };
+    world.facts(1).version = "0.3.0".into();
+    let refusal = world.refusal();
+    assert!(
+        refusal
+            .contains("skip release 0.4.0 on the way to 0.5.0: b runs 0.3.0. First set `release` to 0.4.0"),
+        "{refusal}"
+    );
+
+    // Also while the API is down, and for a pre-release.
+    let state = world.state.take();
+    world.release = release("0.5.0-rc1");
+    assert!(world.refusal().contains("b runs 0.3.0"));
+
+    (world.state, world.release) = (state, release("0.4.0"));
+    assert_eq!(world.steps(), ["b: upgrade from 0.3.0 to 0.4.0"]);
+}
+
+#[test]
+fn a_machine_that_is_unreachable_or_not_in_the_file_cannot_be_left_before_0_4_0() {
+    let mut world = World { release: release("0.5.0"), ..World::installed(&["server", "agent"]) };
+    world.state.as_mut().unwrap().nodes.get_mut("b").unwrap().version = "v1.37.0+0.3.0-litek8s".into();
+    assert!(world.steps().contains(&"b: upgrade from 0.4.0 to 0.5.0".to_owned()), "the machine knows better");
+    world.facts[1] = None;
+    assert!(world.refusal().contains("b runs 0.3.0"));
+    assert!(world.editing(&["server"]).refusal().contains("b runs 0.3.0"));
+}
+
+#[test]
+fn a_downgrade_cannot_skip_0_4_0_either() {
+    let mut world = World { release: release("0.3.0"), ..World::installed(&["server", "agent"]) };
+    world.facts(0).version = "0.5.0".into();
+    let refusal = Plan::new(&Situation { allows_downgrade: true, ..world.situation() }).unwrap_err();
+    assert!(refusal.to_string().contains("on the way to 0.3.0: a runs 0.5.0."), "{refusal}");
+}
+
+#[test]
+fn a_single_machine_may_skip_0_4_0() {
+    let mut world = World { release: release("0.5.0"), ..World::installed(&["server"]) };
+    world.facts(0).version = "0.3.0".into();
+    assert_eq!(world.steps(), ["take a snapshot of the cluster", "a: upgrade from 0.3.0 to 0.5.0"]);
+}
+
+#[test]
 fn a_downgrade_begins_with_the_agents() {
     let world = World { release: release("0.3.0"), ..World::installed(&["server", "agent"]) };
     let situation = Situation { allows_downgrade: true, ..world.situation() };
