@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Method, StatusCode};
-use litek8s_cluster::features::{self, HEARTBEATS};
 use litek8s_cluster::peers::Peers;
 use litek8s_liveness::heartbeat::Heartbeat;
 use litek8s_machinery::status::{Reason, Status};
@@ -101,9 +100,6 @@ async fn receive(api: &Api, status: &ReplicaStatus, mut heartbeat: Heartbeat) ->
     }
     if heartbeats.to_executor.receiver_count() == 0 || heartbeats.to_controllers.receiver_count() == 0 {
         return Err("the controllers do not run in the leader".to_owned());
-    }
-    if !features::lagging(&api.replica, HEARTBEATS).is_empty() {
-        return Err("not all servers support heartbeats".to_owned());
     }
     await_pending_writes(api, status).await?;
     let view = api.replica.view();

@@ -80,19 +80,11 @@ pub async fn get_from_node(api: &Api, node: &str, path: &str, limit: usize) -> R
     read(streams::get_from_node(api, node, path).await?, limit).await
 }
 
-/// Gets the [`Handler::scrapes`] of another server.
+/// Gets the [`Handler::scrapes_since`] of another server: on the link between the two if they are short, else on a
+/// connection of their own.
 ///
 /// # Errors
 /// 503 if the server is not live or cannot be reached, 413 if it sends more than `limit` bytes, or its own error.
-pub async fn scrapes_of_server(api: &Api, server: &str, limit: usize) -> Result<Bytes, Failure> {
-    read(streams::get_from_server(api, server, SCRAPES_PATH).await?, limit).await
-}
-
-/// Gets the [`Handler::scrapes_since`] of another server: on the link between the two if they are short, else on a
-/// connection of their own. An earlier release answers with its [`Handler::scrapes`].
-///
-/// # Errors
-/// Those of [`scrapes_of_server`].
 pub async fn scrapes_of_server_since(
     api: &Api,
     server: &str,
@@ -159,10 +151,7 @@ async fn answer(api: &Api, ctx: &RequestContext, request: Request) -> Result<Res
                 "only the servers of the cluster can use this path",
             ));
         }
-        let scrapes = match delta::requested(request.uri()) {
-            Some(base) => handler.scrapes_since(base),
-            None => handler.scrapes(),
-        };
+        let scrapes = handler.scrapes_since(delta::requested(request.uri()).unwrap_or_default());
         return Ok(Response::new(response::full(scrapes.await.map_err(Status::internal)?)));
     }
     let (head, body) = request.into_parts();

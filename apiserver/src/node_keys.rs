@@ -1,8 +1,8 @@
 //! Binds the name of a node to the key of the machine that has it, in the ConfigMap `kube-system/litek8s-node.NAME`.
 //!
 //! The binding names the Node's uid, so deleting the Node is the one write that both frees the name and withdraws the
-//! key. The binding then stays, and keeps the key out. Nothing is bound before all servers understand it; a node that
-//! joined earlier is bound when it next connects.
+//! key. The binding then stays, and keeps the key out. A node that joined before there were bindings is bound when it
+//! next connects.
 
 mod binding;
 mod decide;
@@ -12,7 +12,6 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
-use litek8s_cluster::features::{self, NODE_KEYS};
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_raft::Replica;
 use litek8s_store::{GroupResource, Object, Outcome, Rejection, View};
@@ -28,11 +27,6 @@ use binding::{Binding, Machine};
 /// How often an update is tried while others update the same binding.
 const ATTEMPTS: usize = 16;
 
-/// Whether names are bound. An older server would sign for any name and bind none.
-pub(crate) fn is_enforced(replica: &Replica) -> bool {
-    features::is_active(&replica.view(), NODE_KEYS) || features::lagging(replica, NODE_KEYS).is_empty()
-}
-
 /// Decides whether `applicant` gets a certificate for `name`, and binds the name if so.
 ///
 /// # Errors
@@ -43,9 +37,6 @@ pub(crate) async fn admit(
     name: &str,
     applicant: &Applicant,
 ) -> Result<(), Failure> {
-    if !is_enforced(replica) {
-        return applicant.has_credentials().then_some(()).ok_or_else(|| Status::unauthorized("Unauthorized"));
-    }
     let keys = Keys::of(name);
     let decide = |view: &View, binding: &mut Binding| {
         decide::decide(
@@ -204,9 +195,6 @@ async fn update(
     keys: &Keys,
     change: impl Fn(&View, &mut Binding) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    if !is_enforced(replica) {
-        return Ok(());
-    }
     for _ in 0..ATTEMPTS {
         let view = newest(replica).await?;
         let before = Binding::read(keys.binding(&view));
@@ -215,7 +203,6 @@ async fn update(
         if after == before {
             return Ok(());
         }
-        features::activate(replica, now, NODE_KEYS).await?;
         match replica.propose(after.write(keys, &view, now), None).await.map_err(unproposed)? {
             Outcome::Rejected(
                 Rejection::AlreadyExists | Rejection::RevisionMismatch { .. } | Rejection::NotFound,

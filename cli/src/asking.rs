@@ -93,7 +93,6 @@ impl Asking {
                 let next = match status.code {
                     401 if !uses_token => &format!("; {NEW_KUBECONFIG}"),
                     403 if !uses_token => "; use the admin.kubeconfig of one of the cluster's servers",
-                    405 => "; if it runs an older version, upgrade it",
                     _ => "",
                 };
                 bail!("{server} refuses: {}{next}", status.message)

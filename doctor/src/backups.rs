@@ -115,8 +115,7 @@ fn stopped(config: &BackupConfig, now: Timestamp) -> Option<Finding> {
         Some(status) => status.next_schedule_time.as_ref()?.0,
         None => config.metadata.creation_timestamp.as_ref()?.0,
     };
-    let fix = "run `kubectl describe backupconfig` to see whether an earlier backup is still running; a leader \
-         older than 0.3.0 takes no backups";
+    let fix = "run `kubectl describe backupconfig` to see whether an earlier backup is still running";
     (now.duration_since(due) > SCHEDULE_TOLERANCE).then(|| {
         warning(
             title(config),

@@ -20,9 +20,7 @@ fn unfenced(pod: &Pod) -> Option<Finding> {
     let cause = match fence::condition(pod) {
         _ if fence::is_acknowledged(pod) => return None,
         Some(condition) => condition.message.clone()?,
-        None => format!(
-            "{node} has not acknowledged {ANNOTATION_FENCE}, which needs an agent of at least version 0.3.0"
-        ),
+        None => format!("{node} has not acknowledged {ANNOTATION_FENCE}, which needs a litek8s agent"),
     };
     let message = format!("the pod would not fail over: {cause}");
     Some(Finding::new(Severity::Warning, Area::Runtime, title(pod), "NotFenced", message))
@@ -42,7 +40,7 @@ mod tests {
             ("false", json!([]), None),
             ("true", answer("True"), None),
             ("true", answer("False"), Some("claim")),
-            ("true", json!([]), Some("0.3.0")),
+            ("true", json!([]), Some("agent")),
         ] {
             let pod = json!({"metadata": {"annotations": {ANNOTATION_FENCE: value}},
                 "spec": {"nodeName": "a"}, "status": {"conditions": conditions}});

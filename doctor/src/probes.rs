@@ -174,9 +174,8 @@ fn finding(node: &str, probe: &Probe) -> Option<Finding> {
             (Severity::Error, service, "VipRefuses", message, cure)
         }
     };
-    // Then no packet was sent, and no firewall is to blame. Agents up to 0.3.0 say so only in words.
-    let is_unsent = probe.unsent || message.contains("no pod can be connected");
-    let cure = if is_unsent {
+    // Then no packet was sent, and no firewall is to blame.
+    let cure = if probe.unsent {
         "check the agent's log, and whether the node's disk is full or failing (`df`, `dmesg`)"
     } else {
         cure
@@ -233,13 +232,9 @@ mod tests {
 
     #[test]
     fn a_probe_that_was_never_sent_does_not_blame_the_firewall() {
-        for (unsent, words, blames_firewall) in [
-            (false, "any words", true),
-            (true, "any words", false),
-            (false, "no pod can be connected", false),
-        ] {
+        for (unsent, blames_firewall) in [(false, true), (true, false)] {
             let mut probe = Probe::new(ProbeKind::Api, "default/kubernetes", ([10, 43, 0, 1], 443).into());
-            probe.failure = Some(ProbeFailure::Failed(words.to_owned()));
+            probe.failure = Some(ProbeFailure::Failed("any words".to_owned()));
             probe.unsent = unsent;
             assert_eq!(finding("a", &probe).unwrap().cure.contains("firewall"), blames_firewall, "{probe:?}");
         }

@@ -77,7 +77,7 @@ pub(crate) fn without_data(
             Finding::new(Severity::Warning, Area::Runtime, object.clone(), "VolumeOnLostNode", message);
         return is_unnamed.then(|| finding.with_cure(lost_node_fix(cluster, node, &[claim.to_owned()])));
     }
-    // An agent before 0.3.0 has no port, and announces no directory.
+    // An agent that runs no pods has no port, and announces no directory.
     let status = cluster.nodes.iter().find(|it| it.name_any() == *node)?.status.as_ref()?;
     let announces = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port != 0;
     let is_missing = announces

@@ -27,12 +27,8 @@ impl server::Handler for Routes {
         self.0.query(request)
     }
 
-    fn scrapes(&self) -> BoxFuture<'_, Result<Bytes, String>> {
-        self.0.scrapes().map_err(|error| error.to_string()).boxed()
-    }
-
-    fn scrapes_since(&self, base: u64) -> BoxFuture<'_, Result<Bytes, String>> {
-        self.0.scrapes_since(base).map_err(|error| error.to_string()).boxed()
+    fn scrapes_since(&self, base: u64) -> BoxFuture<'_, std::io::Result<Bytes>> {
+        self.0.scrapes_since(base)
     }
 }
 
@@ -67,14 +63,6 @@ impl Cluster for ThisServer {
         limit: usize,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         server::get_from_node(&self.0, node, path, limit).map_err(fetch_error).boxed()
-    }
-
-    fn scrapes_of_server<'a>(
-        &'a self,
-        name: &'a str,
-        limit: usize,
-    ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
-        server::scrapes_of_server(&self.0, name, limit).map_err(fetch_error).boxed()
     }
 
     fn scrapes_of_server_since<'a>(

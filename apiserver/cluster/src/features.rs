@@ -2,8 +2,7 @@
 //! to understand it.
 //!
 //! Each member lists the features of its version in the ConfigMap `kube-system/litek8s-features`, under `member.ID`.
-//! The entry outlasts a stop of the member. Versions from before this record write none, and a downgrade to one of them
-//! shows in the member's Lease. `active` lists the features in use; a server that lacks one cannot join.
+//! The entry outlasts a stop of the member. `active` lists the features in use; a server that lacks one cannot join.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,6 @@ use litek8s_machinery::status::{Reason, Status};
 use litek8s_raft::Replica;
 use litek8s_store::View;
 
-use crate::lease;
 use crate::membership::Wanted;
 use crate::record::{Data, Record};
 
@@ -36,20 +34,12 @@ impl Feature {
     }
 }
 
-/// The settings of the cluster are stored in it.
-pub const CLUSTER_SETTINGS: Feature = Feature::new("cluster-settings");
 /// The join tokens are stored in the cluster, where they are rotated and expire.
 pub const JOIN_TOKENS: Feature = Feature::new("join-tokens");
-/// The name of a node is bound to its key.
-pub const NODE_KEYS: Feature = Feature::new("node-keys");
 /// Certificates are revoked, and the CA is rotated.
 pub const CERTIFICATE_ROTATION: Feature = Feature { name: "certificate-rotation", witnesses: true };
 /// A lost machine is revoked, and the keys of ServiceAccounts, the front proxy and the sealed records are replaced.
 pub const KEY_ROTATION: Feature = Feature { name: "key-rotation", witnesses: true };
-
-/// Pods are fenced for network policy, and nodes may read their NodePolicies. It is never activated: nothing stored
-/// depends on it, so it is used while no member lags.
-pub const NETWORK_POLICY: Feature = Feature::new("network-policy");
 
 /// A member cannot be dialled, so calls reach it over its own connections or through others.
 pub const SERVERS_BEHIND_NAT: Feature = Feature { name: "servers-behind-nat", witnesses: true };
@@ -57,21 +47,18 @@ pub const SERVERS_BEHIND_NAT: Feature = Feature { name: "servers-behind-nat", wi
 /// The member's certificate has its ID. It is never activated: older members ignore the ID.
 pub(crate) const MEMBER_IDS: Feature = Feature { name: "member-ids", witnesses: true };
 
-/// Agents renew their Leases by heartbeats, which the leader stores later. It is never activated: it is used while no
-/// member lags.
-pub const HEARTBEATS: Feature = Feature::new("heartbeats");
-
 /// The features of this version. None is ever removed.
 const KNOWN: &[Feature] = &[
-    CLUSTER_SETTINGS,
     JOIN_TOKENS,
-    NODE_KEYS,
     CERTIFICATE_ROTATION,
-    NETWORK_POLICY,
     SERVERS_BEHIND_NAT,
     MEMBER_IDS,
     KEY_ROTATION,
-    HEARTBEATS,
+    // A server of 0.4.0 uses these only while every member lists them.
+    Feature::new("cluster-settings"),
+    Feature::new("node-keys"),
+    Feature::new("network-policy"),
+    Feature::new("heartbeats"),
 ];
 
 /// The features of this version, as the record and a request to join list them.
@@ -87,8 +74,6 @@ fn names(list: Option<&String>) -> impl Iterator<Item = &str> {
 struct Member {
     name: String,
     witness: bool,
-    /// Whether its Lease was last renewed by a version without features.
-    outdated: bool,
 }
 
 /// The members by their key in the record.
@@ -96,10 +81,7 @@ fn members(replica: &Replica, view: &View, except: Option<&str>) -> BTreeMap<Str
     let wanted = Wanted::read(view).ok().flatten().unwrap_or_default();
     let all = Wanted::of(&replica.members()).0.into_iter().chain(wanted.0);
     all.filter(|(_, entry)| Some(entry.id.as_str()) != except)
-        .map(|(name, entry)| {
-            let outdated = !entry.witness && lease::is_of_older_version(view, &name);
-            (key(&entry.id), Member { name, witness: entry.witness, outdated })
-        })
+        .map(|(name, entry)| (key(&entry.id), Member { name, witness: entry.witness }))
         .collect()
 }
 
@@ -108,7 +90,7 @@ fn key(id: impl std::fmt::Display) -> String {
 }
 
 /// The names of the members that are not known to understand `feature`, whether they run or not.
-pub fn lagging(replica: &Replica, feature: Feature) -> Vec<String> {
+pub(crate) fn lagging(replica: &Replica, feature: Feature) -> Vec<String> {
     let view = replica.view();
     let others = members(replica, &view, Some(&replica.status().node.to_string()));
     if others.is_empty() {
@@ -119,7 +101,7 @@ pub fn lagging(replica: &Replica, feature: Feature) -> Vec<String> {
 
 fn lagging_in(record: &Data, members: BTreeMap<String, Member>, feature: Feature) -> Vec<String> {
     let lags = |(key, member): &(String, Member)| {
-        let understands = !member.outdated && names(record.get(key)).any(|name| name == feature.name);
+        let understands = names(record.get(key)).any(|name| name == feature.name);
         !understands && (feature.witnesses || !member.witness)
     };
     let mut lagging: Vec<String> = members.into_iter().filter(lags).map(|(_, member)| member.name).collect();
@@ -188,15 +170,14 @@ pub async fn record(replica: &Replica, now: Timestamp, id: &str, list: &str) -> 
     RECORD.reconcile(replica, now, |record| drop(record.insert(key(id), list.to_owned()))).await
 }
 
-/// Records the features of this server. The leader also drops the entries of removed and downgraded members.
+/// Records the features of this server. The leader also drops the entries of removed members.
 pub async fn announce(replica: &Replica, now: Timestamp) -> Result<(), Status> {
     RECORD
         .reconcile(replica, now, |record| {
             let (status, members) = (replica.status(), members(replica, &replica.view(), None));
             let own = key(status.node);
             if status.leadership.leader {
-                let current = |key: &String| members.get(key).is_some_and(|member| !member.outdated);
-                record.retain(|key, _| !key.starts_with(MEMBER) || current(key));
+                record.retain(|key, _| !key.starts_with(MEMBER) || members.contains_key(key));
             }
             if members.contains_key(&own) {
                 record.insert(own, known());
@@ -211,19 +192,16 @@ mod tests {
 
     #[test]
     fn a_member_lags_unless_it_is_known_to_understand() {
-        let record = [("member.1", "a,b"), ("member.2", "b"), ("member.4", "a")];
+        let record = [("member.1", "a,b"), ("member.2", "b")];
         let record: Data = record.iter().map(|(key, list)| ((*key).to_owned(), (*list).to_owned())).collect();
         let members = || {
-            let all = (1..).zip(["new", "older", "silent", "downgraded", "witness"]);
-            all.map(|(id, name)| {
-                let (witness, outdated) = (name == "witness", name == "downgraded");
-                (key(id), Member { name: name.to_owned(), witness, outdated })
-            })
-            .collect()
+            let all = (1..).zip(["new", "older", "silent", "witness"]);
+            all.map(|(id, name)| (key(id), Member { name: name.to_owned(), witness: name == "witness" }))
+                .collect()
         };
         let feature = Feature::new("a");
-        assert_eq!(lagging_in(&record, members(), feature), ["downgraded", "older", "silent"]);
+        assert_eq!(lagging_in(&record, members(), feature), ["older", "silent"]);
         let feature = Feature { witnesses: true, ..feature };
-        assert_eq!(lagging_in(&record, members(), feature), ["downgraded", "older", "silent", "witness"]);
+        assert_eq!(lagging_in(&record, members(), feature), ["older", "silent", "witness"]);
     }
 }

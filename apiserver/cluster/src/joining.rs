@@ -23,8 +23,6 @@ use crate::{cluster_key, retry};
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How long it may take to become a voter, which may include receiving the whole state.
 const TAKEN_IN: Duration = Duration::from_secs(600);
-/// How long a leader of an earlier version may take to call a server that joins.
-const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The file that records a join until it is complete.
 const NOTE: &str = "joining.json";
 
@@ -37,13 +35,6 @@ pub struct Joining {
     /// The cluster's settings at the time.
     #[serde(default)]
     pub settings: Settings,
-}
-
-/// The answer to a request for membership.
-#[derive(Default, Deserialize)]
-struct Entered {
-    /// Whether the server has checked that the cluster reaches this one.
-    reached: bool,
 }
 
 /// The server that joins.
@@ -142,8 +133,8 @@ impl Application<'_> {
         let (ca, token) = (read("pki/ca.crt")?, read("server-token")?.parse()?);
         let id: u64 = joining.id.parse().context("the server sent an invalid member ID")?;
         let is_voter = || replica.voters().contains(&id);
-        if !is_voter() && !self.enter(joining, &ca, &token).await?.reached {
-            self.await_leader(replica).await?;
+        if !is_voter() {
+            self.enter(joining, &ca, &token).await?;
         }
         let mut applied = replica.applied();
         let taken_in = async {
@@ -168,32 +159,14 @@ impl Application<'_> {
         Ok(())
     }
 
-    /// Fails if no leader calls. A server of an earlier version accepts a join without checking that one can.
-    async fn await_leader(&self, replica: &Replica) -> anyhow::Result<()> {
-        let called = async {
-            while replica.status().leader.is_none() {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-        };
-        tokio::time::timeout(FIRST_CALL_TIMEOUT, called).await.ok().with_context(|| {
-            format!(
-                "the other servers cannot reach this server at {}, and their version does not \
-                 support servers behind NAT. Upgrade them or open that port. To cancel the join, run \
-                 `litek8s server remove {}`",
-                self.address, self.name
-            )
-        })
-    }
-
     /// Asks for membership at the server that accepted the join, or at others if it is down.
-    async fn enter(&self, joining: &Joining, ca: &str, token: &JoinToken) -> anyhow::Result<Entered> {
+    async fn enter(&self, joining: &Joining, ca: &str, token: &JoinToken) -> anyhow::Result<()> {
         let candidate = Candidate { id: Some(joining.id.clone()), ..self.candidate() };
         let others = ServersFile::of(self.data_dir).load();
         let others = others.iter().map(ToString::to_string).filter(|other| *other != joining.server);
-        let mut asked = Ok(Entered::default());
+        let mut asked = Ok(());
         for server in std::iter::once(joining.server.clone()).chain(others) {
-            let answer = ask(http::Method::PUT, &server, ca, &Proof::Token(token), &candidate).await;
-            asked = answer.map(|text| serde_json::from_str(&text).unwrap_or_default());
+            asked = ask(http::Method::PUT, &server, ca, &Proof::Token(token), &candidate).await.map(drop);
             // Another server is asked only if this one did not answer: all would give the same answer.
             if !asked.as_ref().is_err_and(|error| error.is::<kube::Error>()) {
                 break;

@@ -29,13 +29,13 @@ const PREVIOUS_ADDRESS: &str = "litek8s.dev/previous-api-address";
 const PREVIOUS_UNTIL: &str = "litek8s.dev/previous-api-address-until";
 /// Annotation of a server's Lease: it repeats the time of the renewal.
 ///
-/// Versions without [`crate::features`] leave it as it is.
+/// Without it, a server of 0.4.0 ignores the [features](crate::features) of this one.
 const FEATURES_CURRENT: &str = "litek8s.dev/features-current-at";
 /// Annotation of a server's Lease: its reports on the API's VIPs ([`Report`]), as JSON.
 const API_VIPS: &str = "litek8s.dev/api-vips";
 /// Annotation of a server's Lease: problems with its disk or its snapshots ([`Health`]), as JSON.
 ///
-/// It has the time of the renewal in `at`, because an earlier version leaves the annotation as it is.
+/// It has the time of the renewal in `at`, without which a server of 0.4.0 ignores it.
 const HEALTH: &str = "litek8s.dev/health";
 
 /// A server as its Lease describes it.
@@ -86,13 +86,6 @@ fn read(lease: &Object) -> Option<(Server, Timestamp)> {
     Some((Server { name, address }, renewed))
 }
 
-/// Whether the server `name` has a Lease that a version without features renewed last.
-pub(crate) fn is_of_older_version(view: &View, name: &str) -> bool {
-    let lease = view.get(&key(name)).and_then(|lease| serde_json::from_slice::<Value>(&lease.json).ok());
-    lease
-        .is_some_and(|lease| lease["metadata"]["annotations"][FEATURES_CURRENT] != lease["spec"]["renewTime"])
-}
-
 /// What a server's Lease says of the API's VIPs.
 pub fn api_vips(lease: &Object) -> Vec<Report> {
     let lease: Value = serde_json::from_slice(&lease.json).unwrap_or_default();
@@ -107,8 +100,7 @@ pub fn health(view: &View, name: &str) -> Health {
 
 fn read_health(lease: &[u8]) -> Option<Health> {
     let lease: Value = serde_json::from_slice(lease).ok()?;
-    let health: Value = serde_json::from_str(lease["metadata"]["annotations"][HEALTH].as_str()?).ok()?;
-    (health["at"] == lease["spec"]["renewTime"]).then(|| serde_json::from_value(health).ok())?
+    serde_json::from_str(lease["metadata"]["annotations"][HEALTH].as_str()?).ok()
 }
 
 /// The command that creates or renews the Lease of a server. It publishes the server's health, and what the server
@@ -162,16 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_health_in_a_lease_counts_until_an_earlier_version_renews_it() {
+    fn the_health_in_a_lease_of_0_4_0_is_read() {
         let stored =
             r#"{"at":"2027-01-05T06:00:00.000000Z","diskNearlyFull":true,"snapshotFailure":"no space"}"#;
-        let read = |renewed: &str| {
-            let lease =
-                json!({"metadata": {"annotations": {HEALTH: stored}}, "spec": {"renewTime": renewed}});
-            read_health(lease.to_string().as_bytes())
-        };
-        let health = read("2027-01-05T06:00:00.000000Z").unwrap();
+        let lease = json!({"metadata": {"annotations": {HEALTH: stored}}});
+        let health = read_health(lease.to_string().as_bytes()).unwrap();
         assert_eq!((health.disk_nearly_full, health.snapshot_failure.as_deref()), (true, Some("no space")));
-        assert_eq!(read("2027-01-05T06:00:07.000000Z"), None);
     }
 }

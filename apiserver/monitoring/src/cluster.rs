@@ -45,20 +45,11 @@ pub trait Cluster: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>>;
 
-    /// Gets at most `limit` bytes of [`Monitor::scrapes`](crate::Monitor::scrapes) from another server.
-    fn scrapes_of_server<'a>(
-        &'a self,
-        server: &'a str,
-        limit: usize,
-    ) -> BoxFuture<'a, Result<Bytes, FetchError>>;
-
-    /// The same of [`Monitor::scrapes_since`](crate::Monitor::scrapes_since), if the other server has that.
+    /// Gets at most `limit` bytes of [`Monitor::scrapes_since`](crate::Monitor::scrapes_since) from another server.
     fn scrapes_of_server_since<'a>(
         &'a self,
         server: &'a str,
-        _base: u64,
+        base: u64,
         limit: usize,
-    ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
-        self.scrapes_of_server(server, limit)
-    }
+    ) -> BoxFuture<'a, Result<Bytes, FetchError>>;
 }

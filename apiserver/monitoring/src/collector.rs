@@ -35,7 +35,7 @@ const MAX_AGE: Duration = Duration::from_millis(7500);
 /// The time for all nodes of a server together, and for another server.
 const NODE_TIMEOUT: Duration = Duration::from_secs(6);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// With this query an agent adds restarts, traffic and its disk. A kubelet and an earlier agent ignore it.
+/// With this query an agent adds restarts, traffic and its disk. A kubelet ignores it.
 const USAGE_PATH: &str = "/metrics/resource?extended=true";
 const MAX_CONCURRENT: usize = 64;
 /// The longest answer of one node, and of all that a server scrapes in a round, in bytes.
@@ -44,17 +44,6 @@ const MAX_SCRAPES: usize = 32 << 20;
 
 /// The job and the node of a scrape, with its base if the node is an agent.
 type Target = (&'static str, String, Option<Base>);
-
-/// Why this server cannot give its scrapes to another.
-#[derive(Debug, thiserror::Error)]
-pub enum ScrapeError {
-    /// They cannot be encoded.
-    #[error(transparent)]
-    Encoding(#[from] std::io::Error),
-    /// The thread that encodes them has panicked, or the server is stopping.
-    #[error(transparent)]
-    Task(#[from] tokio::task::JoinError),
-}
 
 pub(crate) struct Collector {
     cluster: Arc<dyn Cluster>,
@@ -109,17 +98,11 @@ impl Collector {
     }
 
     /// The local scrapes, for another server that has those with the digest `base`.
-    pub(crate) async fn scrapes_since(&self, base: u64) -> Result<Bytes, ScrapeError> {
+    pub(crate) async fn scrapes_since(&self, base: u64) -> io::Result<Bytes> {
         let scrapes = self.local_scrapes().await;
         let mut encoder = self.encoder.clone().lock_owned().await;
         let delta = spawn_blocking(move || encoder.encode(base, &scrape::join(&scrapes)?)).await;
-        Ok(delta??.into())
-    }
-
-    /// The local scrapes, for a server that takes no delta.
-    pub(crate) async fn packed_scrapes(&self) -> Result<Bytes, ScrapeError> {
-        let scrapes = self.local_scrapes().await;
-        Ok(spawn_blocking(move || scrape::pack(&scrapes)).await??.into())
+        delta?.map(Bytes::from)
     }
 
     async fn round(&self, time: i64) {
@@ -258,7 +241,7 @@ impl Collector {
     }
 }
 
-/// A kubelet and an earlier agent answer with the whole text.
+/// A kubelet answers with the whole text.
 fn read_node(job: &str, node: &str, answer: &[u8], base: &Base) -> io::Result<Scrape> {
     let scrape = |text: &[u8]| Scrape::new(job, node, Some(String::from_utf8_lossy(text).into_owned()));
     Ok(match base.decode(answer, MAX_SCRAPE)? {
@@ -267,12 +250,10 @@ fn read_node(job: &str, node: &str, answer: &[u8], base: &Base) -> io::Result<Sc
     })
 }
 
-/// The scrapes in either form, and the base of the next request.
+/// The scrapes, and the base of the next request.
 fn read_server(answer: &[u8], base: &Base) -> io::Result<(Vec<Scrape>, Base)> {
-    match base.decode(answer, scrape::MAX_RELAYED)? {
-        Some((joined, base)) => Ok((scrape::split(&joined).ok_or(io::ErrorKind::InvalidData)?, base)),
-        None => Ok((scrape::unpack(answer)?, Base::default())),
-    }
+    let (joined, base) = base.decode(answer, scrape::MAX_RELAYED)?.ok_or(io::ErrorKind::InvalidData)?;
+    Ok((scrape::split(&joined).ok_or(io::ErrorKind::InvalidData)?, base))
 }
 
 /// Marks the largest scrapes as failed, until the texts of the others fit into `limit` bytes.

@@ -20,7 +20,7 @@ use litek8s_promql::Store;
 use tokio_util::sync::CancellationToken;
 
 pub use cluster::{Cluster, FetchError, Reach};
-pub use collector::{INTERVAL, ScrapeError};
+pub use collector::INTERVAL;
 
 /// The path of the query API on a server.
 pub const API_PATH: &str = "/prometheus/api/v1/";
@@ -68,13 +68,8 @@ impl Monitor {
         Box::pin(self.api.answer(request, now(), self.collector.warnings()))
     }
 
-    /// What another server's [`Cluster::scrapes_of_server`] gets from this one.
-    pub fn scrapes(&self) -> BoxFuture<'_, Result<Bytes, ScrapeError>> {
-        Box::pin(self.collector.packed_scrapes())
-    }
-
     /// What another server's [`Cluster::scrapes_of_server_since`] gets from this one.
-    pub fn scrapes_since(&self, base: u64) -> BoxFuture<'_, Result<Bytes, ScrapeError>> {
+    pub fn scrapes_since(&self, base: u64) -> BoxFuture<'_, std::io::Result<Bytes>> {
         Box::pin(self.collector.scrapes_since(base))
     }
 }

@@ -72,10 +72,9 @@ impl WriteContext<'_> {
         &self.api.service_cidrs
     }
 
-    /// Whether network policy is switched on, and every server would compile it as the leader.
+    /// Whether network policy is switched on.
     pub(crate) fn enforces_network_policy(&self) -> bool {
-        use litek8s_cluster::features::{NETWORK_POLICY, lagging};
-        !self.api.controllers.disable_network_policy && lagging(&self.api.replica, NETWORK_POLICY).is_empty()
+        !self.api.controllers.disable_network_policy
     }
 
     /// The ranges of pods.

@@ -118,9 +118,7 @@ impl PeerCertificate {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
             let Some((keys, key)) = &peer.node else { return };
             let seen = Seen { epoch: peer.epoch, not_after: peer.not_after, from: peer.source };
-            if node_keys::is_enforced(&replica)
-                && node_keys::record(&replica, now, keys, key, seen).await.is_ok()
-            {
+            if node_keys::record(&replica, now, keys, key, seen).await.is_ok() {
                 peer.checks.recorded.store(true, Ordering::Relaxed);
             } else {
                 tokio::time::sleep(RETRY).await;

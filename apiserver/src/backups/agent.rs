@@ -103,10 +103,7 @@ impl RemoteJob {
         let unanswered = |error: &str| Error::Unanswered(Cause::node_unreachable(node, error));
         let refused = |error: &str| Error::Refused(Cause::new(Reason::Failed, format!("{node}: {error}")));
         let unsupported = || {
-            let message = format!(
-                "node {node} cannot run backups: it needs a litek8s agent of version 0.3.0 or later that \
-                     runs pods"
-            );
+            let message = format!("node {node} cannot run backups: it needs a litek8s agent that runs pods");
             Error::Refused(Cause::new("AgentTooOld", message))
         };
         if streams::has_kubelet(&self.api, node) {

@@ -55,8 +55,7 @@ pub(crate) enum OpenError {
 impl OpenError {
     /// Classifies the error response to a request for an agent's `/dial`.
     pub(crate) fn from_response(code: u16, message: String) -> Self {
-        // Agents up to 0.3.0 answer 503, as a server does for an agent that is not connected.
-        if code == http::StatusCode::BAD_GATEWAY.as_u16() || message.starts_with("dial tcp ") {
+        if code == http::StatusCode::BAD_GATEWAY.as_u16() {
             Self::Dial(message)
         } else {
             Self::Agent(message)
@@ -205,10 +204,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_dial_is_known_by_its_code_or_by_the_words_of_an_older_agent() {
+    fn a_failed_dial_is_known_by_its_code() {
         let of = |code, message: &str| OpenError::from_response(code, message.to_owned());
         assert!(matches!(of(502, "any words"), OpenError::Dial(_)));
-        assert!(matches!(of(503, "dial tcp 10.42.0.2:443: i/o timeout"), OpenError::Dial(_)));
         assert!(matches!(of(503, "any words"), OpenError::Agent(_)));
     }
 

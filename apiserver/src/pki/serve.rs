@@ -109,8 +109,8 @@ async fn finish(api: &Api, force: bool) -> Result<State, Failure> {
     }
     if let Some(nodes) = report.pending(&[Holder::Node]).filter(|_| !force) {
         return Err(conflict(format!(
-            "no certificate from the new CA has been seen on {nodes}: wait, or add --force. An agent of this \
-             version gets a new certificate when it reconnects; an older agent or a kubelet has to join again"
+            "no certificate from the new CA has been seen on {nodes}: wait, or add --force. An agent gets \
+             a new certificate when it reconnects; a kubelet has to join again"
         )));
     }
     update(api, |state| {

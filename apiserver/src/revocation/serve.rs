@@ -2,7 +2,6 @@
 
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use litek8s_cluster::features::{self, KEY_ROTATION};
 use litek8s_cluster::revocation::{Report, Request};
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_store::View;
@@ -66,14 +65,6 @@ fn check(api: &Api, view: &View, request: &Request) -> Result<(), Failure> {
     }
     if let Some(name) = request.skipped.iter().find(|name| exposure::node(view, name).is_none()) {
         return Err(Status::bad_request(format!("--skip: there is no node named {name:?}")));
-    }
-    let mut lagging = features::lagging(&api.replica, KEY_ROTATION);
-    lagging.retain(|name| !request.names.contains(name));
-    if !lagging.is_empty() && (request.all_keys || !request.names.is_empty()) {
-        return conflict(format!(
-            "all other servers and witnesses must support key rotation first: upgrade and start {}",
-            lagging.join(", ")
-        ));
     }
     Ok(())
 }

@@ -269,6 +269,7 @@ async fn enter(api: &Api, ctx: &RequestContext, candidate: &Candidate) -> Result
         api.replica.propose(delete_lease(&member.name), None).await.map_err(unproposed)?;
     }
     features::record(&api.replica, api.clock.now(), &entry.id, &candidate.features).await?;
+    // Without `reached`, a server of 0.4.0 gives the leader only a minute to call it.
     Ok(json!({"status": "joining", "features": candidate.features, "reached": true}))
 }
 

@@ -88,17 +88,12 @@ async fn links(api: &Api, live: &BTreeSet<u64>) -> BTreeMap<(u64, u64), Path> {
     let asked: Vec<_> = live.iter().map(|member| peers.paths_of(*member)).collect();
     let answers = join_all(asked).await;
     let mut reports: BTreeMap<_, _> =
-        live.iter().zip(answers).filter_map(|(id, answer)| Some((*id, answer.ok()?))).collect();
-    reports.insert(own, Some(peers.paths()));
-    // Members of an earlier version report nothing, and work only if they can dial each other.
-    let earlier = reports.iter().filter(|(_, report)| report.is_none());
-    let earlier: BTreeMap<u64, Path> = earlier.map(|(id, _)| (*id, Path::Direct)).collect();
-    let confirms = |end: u64, other: u64| {
-        reports.get(&end).is_some_and(|report| report.as_ref().is_none_or(|paths| paths.contains_key(&other)))
-    };
+        live.iter().zip(answers).filter_map(|(id, answer)| Some((*id, answer.ok()??))).collect();
+    reports.insert(own, peers.paths());
+    let confirms = |end: u64, other: u64| reports.get(&end).is_some_and(|paths| paths.contains_key(&other));
     let mut links = BTreeMap::new();
     for (&from, report) in &reports {
-        for (&to, &path) in report.as_ref().unwrap_or(&earlier) {
+        for (&to, &path) in report {
             if to != from && confirms(to, from) {
                 let worst = links.entry((from.min(to), from.max(to))).or_insert(path);
                 *worst = path.max(*worst);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_cluster::features::{self, CLUSTER_SETTINGS};
+use litek8s_cluster::features;
 use litek8s_cluster::last_start::LastStart;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -59,7 +59,6 @@ pub(crate) async fn keep_records(api: Arc<Api>, pending: Arc<Mutex<Pending>>, st
 
 async fn pass(api: &Api, pending: &mut Pending, warnings: &mut Warnings) {
     let stored = store_settings(api, pending).await;
-    // After the settings: once no member lags, defaults are stored for all that no member was given.
     let announced = match stored {
         Ok(()) => features::announce(&api.replica, api.clock.now()).await.map_err(|status| status.message),
         Err(error) => Err(error),
@@ -111,15 +110,11 @@ async fn pass(api: &Api, pending: &mut Pending, warnings: &mut Warnings) {
     }
 }
 
-/// Stores the changed settings, and those that the cluster lacks. While servers of an older version remain, only flags
-/// that were given count: one of those servers may have a flag where this one has the default.
+/// Stores the changed settings, and those that the cluster lacks.
 async fn store_settings(api: &Api, pending: &mut Pending) -> Result<(), String> {
-    let complete = features::lagging(&api.replica, CLUSTER_SETTINGS).is_empty();
-    let own = api.servers.settings().iter().filter(|(flag, _)| complete || pending.given.contains_key(*flag));
-    let own: Vec<_> = own.collect();
     let stored = settings::RECORD.reconcile(&api.replica, api.clock.now(), |cluster| {
-        for (flag, value) in &own {
-            cluster.entry((*flag).clone()).or_insert_with(|| (*value).clone());
+        for (flag, value) in api.servers.settings() {
+            cluster.entry(flag.clone()).or_insert_with(|| value.clone());
         }
         cluster.extend(pending.changes.clone());
     });

@@ -18,8 +18,6 @@ enum Presence {
     Answering,
     /// Its Lease or its connection has not ended yet, but it did not answer. It may be slow, or have just died.
     Silent,
-    /// It counts as live, but whoever answers at its address runs a version that does not say which member it is.
-    Unidentified,
     /// It has neither a valid Lease nor a connection of its own.
     Gone,
 }
@@ -58,7 +56,7 @@ async fn presence(api: &Api, entry: &Entry, is_live: bool) -> Presence {
     };
     match peers.paths_of(id).await {
         Ok(Some(_)) => Presence::Answering,
-        Ok(None) if is_live => Presence::Unidentified,
+        Ok(None) if is_live => Presence::Silent,
         Err(_) if is_live || peers.paths().contains_key(&id) => Presence::Silent,
         Ok(None) | Err(_) => Presence::Gone,
     }
@@ -77,12 +75,7 @@ pub(super) fn decide(
     let Candidate { name, address, .. } = candidate;
     // The name comes first: a reinstalled server may have got the address of a member that is switched off.
     if let Some(same) = found.iter().find(|member| member.name == *name) {
-        // A witness of an earlier version is known only by its address, where its successor already listens.
-        let is_itself = same.presence == Presence::Unidentified
-            && candidate.witness
-            && same.entry.witness
-            && same.entry.address == *address;
-        if same.presence == Presence::Gone || is_itself {
+        if same.presence == Presence::Gone {
             return Ok(Some(same.clone()));
         }
         return Err(format!(
@@ -117,7 +110,7 @@ pub(super) fn uncertain(candidate: &Candidate, member: &Predecessor) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Presence::{Answering, Gone, Silent, Unidentified};
+    use super::Presence::{Answering, Gone, Silent};
     use super::*;
 
     const ADDRESS: &str = "192.168.1.10:6444";
@@ -144,11 +137,9 @@ mod tests {
     fn a_member_with_a_sign_of_life_is_never_replaced() {
         for behind_nat in [false, true] {
             assert_eq!(replaced(&[member("old", Answering)], behind_nat), Ok(None), "another home");
-            for presence in [Silent, Unidentified] {
-                let refusal = replaced(&[member("old", presence)], behind_nat).unwrap_err();
-                assert!(refusal.contains("server remove old"), "{refusal}");
-            }
-            for presence in [Answering, Silent, Unidentified] {
+            let refusal = replaced(&[member("old", Silent)], behind_nat).unwrap_err();
+            assert!(refusal.contains("server remove old"), "{refusal}");
+            for presence in [Answering, Silent] {
                 let refusal = replaced(&[member("new", presence)], behind_nat).unwrap_err();
                 assert!(refusal.contains("another --node-name"), "{refusal}");
             }
@@ -175,9 +166,7 @@ mod tests {
     #[test]
     fn a_witness_replaces_no_namesake_that_answers_in_another_home() {
         let candidate = Candidate { witness: true, ..Candidate::new("new", ADDRESS) };
-        for (presence, is_replaced) in
-            [(Answering, false), (Silent, false), (Unidentified, true), (Gone, true)]
-        {
+        for (presence, is_replaced) in [(Answering, false), (Silent, false), (Gone, true)] {
             let mut namesake = member("new", presence);
             namesake.entry.witness = true;
             assert_eq!(decide(&candidate, &[namesake], true).is_ok(), is_replaced, "{presence:?}");

@@ -133,17 +133,14 @@ fn has_field(line: &str, field: &str) -> bool {
 
 /// A new server's agent starts before the server has made its CustomResourceDefinitions.
 fn awaits_definition(line: &str) -> bool {
-    // Releases up to 0.3.0, which a rollback starts, log no reason.
     has_field(line, r#"reason="KindNotServed""#)
-        || (line.contains("failed to watch objects") && line.contains("HTTP 404"))
 }
 
 /// Whether a line still matters once the daemon is ready.
 ///
-/// A warning about something that the daemon retries has the field `retry`. Releases up to 0.3.0, which a rollback
-/// starts, say so only in words.
+/// A warning about something that the daemon retries has the field `retry`.
 fn is_lasting(line: &&str) -> bool {
-    !has_field(line, "retry=true") && !line.contains(", retrying")
+    !has_field(line, "retry=true")
 }
 
 /// Prints each warning and error once, without its time, spans and module.
@@ -186,12 +183,9 @@ mod tests {
     }
 
     #[test]
-    fn warnings_are_selected_by_their_fields_or_by_the_words_of_an_earlier_release() {
+    fn warnings_are_selected_by_their_fields() {
         let reworded = r#"WARN client: any words retry=true reason="KindNotServed" kind="VipConfig""#;
-        let earlier = "WARN client: failed to watch objects, retrying error=not found (HTTP 404)";
-        for line in [reworded, earlier] {
-            assert!(awaits_definition(line) && !is_lasting(&line), "{line}");
-        }
+        assert!(awaits_definition(reworded) && !is_lasting(&reworded));
         let other = "WARN agent: the firewall drops packets";
         assert!(!awaits_definition(other) && is_lasting(&other));
         for text in ["client: a: b", r#"reconcile{controller="vip"}: client: a: b"#] {

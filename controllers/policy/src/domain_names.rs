@@ -11,8 +11,6 @@ use litek8s_crds::client_address::agent_release;
 
 use crate::Problem;
 
-/// The first release whose agent passes DNS answers to its network policies.
-const MIN_RELEASE: (u32, u32) = (0, 4);
 /// The condition that is true while the agent answers its pods' DNS queries.
 const DNS_READY: &str = "DNSReady";
 
@@ -22,7 +20,6 @@ pub(crate) fn obstacle(node: &Node) -> Option<&'static str> {
     let answers = conditions.any(|condition| condition.type_ == DNS_READY && condition.status == "True");
     match agent_release(node) {
         None => Some("it runs a kubelet, so litek8s does not see its pods' DNS queries"),
-        Some(release) if release < MIN_RELEASE => Some("its agent is older than 0.4.0 and must be upgraded"),
         Some(_) if !answers => Some("it does not answer its pods' DNS queries (see its condition DNSReady)"),
         Some(_) => None,
     }
@@ -50,11 +47,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_current_agent_that_answers_dns_enforces_names() {
+    fn only_an_agent_that_answers_dns_enforces_names() {
         for (version, dns, expected) in [
             ("v1.37.0+0.4.0-litek8s", "True", None),
             ("v1.37.0+0.4.0-litek8s", "False", Some("DNSReady")),
-            ("v1.37.0+0.3.0-litek8s", "True", Some("upgraded")),
             ("v1.34.3", "True", Some("kubelet")),
         ] {
             let status = json!({"nodeInfo": {"kubeletVersion": version}, "conditions": [{"type": DNS_READY, "status": dns}]});

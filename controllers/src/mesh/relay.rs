@@ -52,7 +52,7 @@ fn choose(links: &Links, a: usize, b: usize, trusted: impl Fn(usize) -> bool) ->
         None => Some(links.cost(a, relay)? + links.cost(b, relay)?),
     };
     let candidates = || links.relays.iter().copied().filter(usable);
-    // Nodes of 0.3.0 report no costs, and others need some seconds to measure them.
+    // A node needs some seconds to measure its costs.
     let has_costs = links.has_costs(leaf.unwrap_or(a));
     let lowest = has_costs.then(|| candidates().filter_map(cost).min()).flatten();
     let is_within = |relay: usize, Tolerance { milliseconds, divisor }| {

@@ -123,7 +123,7 @@ fn to_json<T: Serialize>(value: &T) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// All annotations, in the format of release 0.3.0.
+    /// All annotations, in the format of release 0.4.0.
     const RELEASED: [(&str, &str); 12] = [
         ("litek8s.dev/absent-peers", "b"),
         ("litek8s.dev/lan-peers", "b,c"),

@@ -11,7 +11,7 @@ use litek8s_protocol::failover::{ANNOTATION_ABSENT_PEERS, ANNOTATION_UNREACHABLE
 pub struct AgentLease {
     /// `metadata.annotations`.
     pub annotations: BTreeMap<String, String>,
-    /// `spec.acquireTime`, the start of the agent. Agents up to 0.2.0 set none.
+    /// `spec.acquireTime`, the start of the agent.
     pub acquire_time: Option<String>,
     /// `spec.renewTime`.
     pub renew_time: Option<String>,

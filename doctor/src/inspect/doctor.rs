@@ -289,7 +289,6 @@ impl VipDiagnosis {
         let reported = cluster.addresses.iter().filter(|one| cluster.states.failed(&one.spec.node).is_none());
         self.findings.extend(reported.flat_map(Reported::findings));
         self.findings.extend(cluster.gateways.iter().flat_map(Reported::findings));
-        self.findings.extend(cluster.gateways.iter().filter_map(|gateway| cluster.unready_gateway(gateway)));
         self.findings.extend(cluster.bgp_peers.iter().flat_map(|peer| cluster.bgp_findings(peer)));
     }
 

@@ -190,7 +190,7 @@ fn gateway(snapshot: &Snapshot, gateway: &VipGateway) -> Item {
     };
     let pods = snapshot.gateway_pods(gateway).into_iter().map(|pod| item("gateway", pod));
     Item::new("VipGateway", gateway.name_any(), format!("to {} for {served}", gateway.spec.destination_cidr))
-        .judged(gateway.findings().into_iter().chain(snapshot.unready_gateway(gateway)))
+        .judged(gateway.findings())
         .owning(pods.chain(clients.into_iter().take(MAX_CLIENTS).map(|pod| item("client", pod))))
 }
 

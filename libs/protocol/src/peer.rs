@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// `POST` below `nodes/NAME/proxy/`, with a [`Grant`]: the answer is a [`Ticket`]. Since 0.3.0.
+/// `POST` below `nodes/NAME/proxy/`, with a [`Grant`]: the answer is a [`Ticket`].
 pub const GRANT_PATH: &str = "peers/grant";
 
 /// A request for a ticket.

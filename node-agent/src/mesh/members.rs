@@ -41,7 +41,7 @@ pub(crate) struct Seen {
     pub(crate) server: bool,
     /// Whether it accepts unencrypted pod traffic from its neighbours.
     pub(crate) trusts_lan: bool,
-    /// The kinds of its paths; `None` for an agent of 0.3.0 or earlier.
+    /// The kinds of its paths; `None` until its agent has reported them.
     pub(crate) paths: Option<PathReport>,
     /// Whether its condition `Ready` is true. It is not saved.
     pub(crate) ready: bool,

@@ -25,8 +25,7 @@ use crate::storage::newest;
 pub const ROUTE: &str = ":encryption";
 const RECORD: Record = Record("litek8s-secrets-encryption");
 const GENERATION: &str = "generation";
-/// Precedes a [`Query`] and its [`Report`] on the Raft port. A member of an earlier version takes the first byte for an
-/// unknown version of Raft's messages, and answers with an error.
+/// Precedes a [`Query`] and its [`Report`] on the Raft port. No version of Raft's messages begins with that byte.
 const PREFIX: &[u8] = b"lk8s-encryption ";
 /// How long a member may take to report.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -158,7 +157,7 @@ async fn ask(encryption: &Encryption, own: u64, peer: Peer, generation: u64) -> 
         Some(transport) => {
             let query = encode(&Query { member: peer.id, generation });
             match transport.call(&peer, query, TIMEOUT).await {
-                Ok(answer) => decode(&answer).ok_or("this member runs an earlier version: upgrade it"),
+                Ok(answer) => decode(&answer).ok_or("this member sent an invalid response"),
                 Err(_) => {
                     Err("this member does not answer: start it, or remove it with `litek8s server remove`")
                 }

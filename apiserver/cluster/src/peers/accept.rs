@@ -36,9 +36,9 @@ impl Peers {
                     let greeting = Greeting { cluster, member, compact: true };
                     wire::write(&mut stream, id, &message::encode(&greeting)).await?
                 }
-                Some(Opening::Link { from, path, compact }) => {
+                Some(Opening::Link { from, path, .. }) => {
                     let (link, running) =
-                        Link::new(stream, End::Acceptor(None), Framing::new(compact), self.link_handler());
+                        Link::new(stream, End::Acceptor(None), Framing::new(true), self.link_handler());
                     let (remote, serial) = (self.remote(from), self.serial.fetch_add(1, Ordering::Relaxed));
                     let entry = Entry { link, path, dialled: None, two_way: true, serial };
                     let _registered = remote.insert(entry, false);

@@ -28,11 +28,9 @@ const RELAYED_TIMEOUT: Duration = Duration::from_secs(15);
 /// An authenticated connection that is not used for anything yet.
 pub(super) struct Greeted {
     pub(super) stream: Stream,
-    /// Who answered; `None` for an earlier version or another cluster. Calls are sent to those all the same: each names
+    /// Who answered; `None` for a member of another cluster. Calls are sent to those all the same: each names
     /// its receiver, and their answers tell a server that its cluster was recovered without it.
     pub(super) member: Option<u64>,
-    /// Whether it accepts a link with compact frames.
-    pub(super) compact: bool,
     is_removed: bool,
 }
 
@@ -139,8 +137,7 @@ impl Peers {
         let answer = exchange(&mut stream, &message::encode(&Opening::Hello)).await?;
         let other =
             message::decode::<Greeting>(&answer).filter(|other| other.cluster == self.identity.cluster);
-        let compact = other.as_ref().is_some_and(|other| other.compact);
-        Ok(Greeted { stream, member: other.map(|other| other.member), compact, is_removed })
+        Ok(Greeted { stream, member: other.map(|other| other.member), is_removed })
     }
 }
 

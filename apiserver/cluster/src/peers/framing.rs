@@ -1,4 +1,4 @@
-//! How a link frames its messages: as [`wire`] does, or compactly if both ends can.
+//! How a link frames its messages: compactly within a cluster, and as [`wire`] does with a member of another one.
 //!
 //! Most of a heartbeat repeats the call before it. So a compact frame is the ID, the number of first bytes that are those
 //! of the last call or answer, the number of the others, and those. Numbers are LEB128, and the ID is rotated left by a

@@ -68,15 +68,17 @@ impl Peers {
             raced = self.race(remote.id, self.routes(remote)) => raced,
             () = lost, if had_link => return Ok(()),
         };
-        let ((path, dialled), Greeted { mut stream, member, compact, .. }) =
+        let ((path, dialled), Greeted { mut stream, member, .. }) =
             raced.inspect_err(|error| remote.fail(error))?;
         if !remote.state.borrow().wants(path) {
             return Ok(());
         }
         if member.is_some() {
-            message::send(&mut stream, &Opening::Link { from: self.identity.member, path, compact }).await?;
+            message::send(&mut stream, &Opening::Link { from: self.identity.member, path, compact: true })
+                .await?;
         }
-        let (link, running) = Link::new(stream, End::Dialler, Framing::new(compact), self.link_handler());
+        let (link, running) =
+            Link::new(stream, End::Dialler, Framing::new(member.is_some()), self.link_handler());
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let registered =
             remote.insert(Entry { link, path, dialled, two_way: member.is_some(), serial }, true);

@@ -1,5 +1,5 @@
-//! What members say about their connections, as JSON behind a prefix. An earlier version takes the prefix for an unknown
-//! version of Raft's messages and answers with an error; its connections carry calls in one direction only.
+//! What members say about their connections, as JSON behind a prefix. No version of Raft's messages begins with that
+//! prefix.
 
 use std::io;
 
@@ -21,13 +21,12 @@ pub(crate) struct Identity {
     pub(crate) member: u64,
 }
 
-/// The answer to [`Opening::Hello`]. Earlier versions send and read it as an [`Identity`].
+/// The answer to [`Opening::Hello`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Greeting {
     pub(super) cluster: u128,
     pub(super) member: u64,
-    /// Whether the member accepts a link with [compact frames](super::framing).
-    #[serde(default)]
+    /// Always true. Without it, a member of 0.4.0 would not use [compact frames](super::framing).
     pub(super) compact: bool,
 }
 
@@ -79,7 +78,7 @@ pub(super) enum Opening {
     Link {
         from: u64,
         path: Path,
-        #[serde(default)]
+        /// Always true, as in the [`Greeting`].
         compact: bool,
     },
     /// The bytes that follow are for this port of the receiver.

@@ -18,7 +18,7 @@ pub(super) struct Entry {
     pub(super) path: Path,
     /// The address that this member dialled, unless the other one dialled or a third forwards.
     pub(super) dialled: Option<String>,
-    /// False if an earlier version or a member of another cluster answered. The link then stands for its address only.
+    /// False if a member of another cluster answered. The link then stands for its address only.
     pub(super) two_way: bool,
     /// Higher for newer links.
     pub(super) serial: u64,

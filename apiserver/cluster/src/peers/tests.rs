@@ -173,10 +173,10 @@ async fn unanswered_calls_block_nothing_and_end_with_their_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_earlier_version_is_called_and_answered() {
+async fn a_peer_that_is_not_identified_as_a_member_is_called_and_answered() {
     let tls = tls(&authority(&tempfile::tempdir().unwrap()), &leaf("a"));
     let (member, port) = (Member::start(tls.clone(), 1, None), bind("127.0.0.1:0".parse().unwrap()).unwrap());
-    let (earlier, acceptor) = (peer(2, port.local_addr().unwrap()), tls.acceptor.clone());
+    let (stranger, acceptor) = (peer(2, port.local_addr().unwrap()), tls.acceptor.clone());
     tokio::spawn(async move {
         let mut stream = acceptor.accept(port.accept().await.unwrap().0).await.unwrap();
         while let Ok(Some((id, request))) = wire::read(&mut stream).await {
@@ -184,42 +184,11 @@ async fn an_earlier_version_is_called_and_answered() {
             wire::write(&mut stream, id, &answer).await.unwrap();
         }
     });
-    member.call(&earlier, b"x").await.unwrap();
+    member.call(&stranger, b"x").await.unwrap();
     assert_eq!(member.peers.paths_of(2).await.unwrap(), None);
 
     let stream = TcpStream::connect(member.listen).await.unwrap();
     let mut stream = tls.connector.connect(crate::tls::HOST.try_into().unwrap(), stream).await.unwrap();
-    wire::write(&mut stream, 1, b"x").await.unwrap();
-    assert_eq!(wire::read(&mut stream).await.unwrap(), Some((1, Bytes::from_static(b"\x01x"))));
-}
-
-/// Release 0.2.0 has links in both directions, but only plain frames.
-#[tokio::test(flavor = "multi_thread")]
-async fn links_with_a_version_without_compact_frames_work_whoever_dials() {
-    let tls = tls(&authority(&tempfile::tempdir().unwrap()), &leaf("a"));
-    let (member, port) = (Member::start(tls.clone(), 1, None), bind("127.0.0.1:0".parse().unwrap()).unwrap());
-    let (earlier, acceptor) = (peer(2, port.local_addr().unwrap()), tls.acceptor.clone());
-    tokio::spawn(async move {
-        let mut stream = acceptor.accept(port.accept().await.unwrap().0).await.unwrap();
-        while let Ok(Some((id, request))) = wire::read(&mut stream).await {
-            let answer = match message::decode(&request) {
-                Some(Opening::Hello) => message::encode(&Identity { cluster: u128::MAX, member: 2 }),
-                Some(_) => continue,
-                None => echo(2)(request).await,
-            };
-            wire::write(&mut stream, id, &answer).await.unwrap();
-        }
-    });
-    member.call(&earlier, b"x").await.unwrap();
-    assert!(member.peers.current(2).unwrap().two_way);
-    assert_eq!(member.peers.scrapes_of(2, 0, PATIENCE).await, None);
-
-    let stream = TcpStream::connect(member.listen).await.unwrap();
-    let mut stream = tls.connector.connect(crate::tls::HOST.try_into().unwrap(), stream).await.unwrap();
-    wire::write(&mut stream, 0, &message::encode(&Opening::Hello)).await.unwrap();
-    let greeting = wire::read(&mut stream).await.unwrap().unwrap().1;
-    assert_eq!(message::decode(&greeting), Some(member.peers.identity));
-    wire::write(&mut stream, 0, br#"lk8s-link {"link":{"from":3,"path":"direct"}}"#).await.unwrap();
     wire::write(&mut stream, 1, b"x").await.unwrap();
     assert_eq!(wire::read(&mut stream).await.unwrap(), Some((1, Bytes::from_static(b"\x01x"))));
 }

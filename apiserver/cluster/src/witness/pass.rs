@@ -373,8 +373,7 @@ async fn buy(server: &ServerUrl, token: &JoinToken, name: &str, address: &str) -
     let answer = ask(Method::POST, &url, &ca, &Proof::Token(token), &candidate).await?;
     let Admission { cluster, id, certificate, settings, .. } =
         serde_json::from_str(&answer).context("the server sent an invalid response to the join request")?;
-    let certificate =
-        certificate.context("the server sent no certificate; it may be running an older version")?;
+    let certificate = certificate.context("the server sent no certificate")?;
     let (name, address) = (name.to_owned(), address.to_owned());
     let heartbeat_ms = settings.get(HEARTBEAT).and_then(|millis| millis.parse().ok());
     Ok(Kept {

@@ -1,11 +1,7 @@
-//! The answer of one target, and the two forms in which servers pass such answers to each other: one text, of which
-//! they send deltas, and JSON compressed by gzip, for release 0.2.0.
+//! The answer of one target, and the text in which servers pass such answers to each other as deltas.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 
-use flate2::Compression;
-use flate2::read::GzDecoder;
-use flate2::write::GzEncoder;
 use litek8s_daemon::metrics::delta::Base;
 use litek8s_promql::Labels;
 use serde::{Deserialize, Serialize};
@@ -16,11 +12,10 @@ pub(super) const APISERVER: &str = "apiserver";
 pub(super) const AGENT: &str = "agent";
 /// The job of the usage of a node and its pods.
 pub(super) const KUBELET: &str = "kubelet";
-/// The most that one server takes from another in a round, in bytes of either form.
+/// The most that one server takes from another in a round, in bytes.
 pub(super) const MAX_RELAYED: usize = 64 << 20;
 
-/// Servers of different releases exchange these: a new field needs a default.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Scrape {
     pub(super) job: String,
     /// The name of the server or the node.
@@ -28,7 +23,6 @@ pub(super) struct Scrape {
     /// `None` if the scrape has failed.
     pub(super) text: Option<String>,
     /// What the next delta of an agent may refer to.
-    #[serde(skip)]
     pub(super) base: Base,
 }
 
@@ -83,16 +77,4 @@ pub(super) fn split(joined: &[u8]) -> Option<Vec<Scrape>> {
         rest = after;
     }
     Some(scrapes)
-}
-
-pub(super) fn pack(scrapes: &[Scrape]) -> io::Result<Vec<u8>> {
-    let mut packed = GzEncoder::new(Vec::new(), Compression::new(2));
-    packed.write_all(&serde_json::to_vec(scrapes)?)?;
-    packed.finish()
-}
-
-pub(super) fn unpack(packed: &[u8]) -> io::Result<Vec<Scrape>> {
-    let mut json = Vec::new();
-    GzDecoder::new(packed).take(MAX_RELAYED as u64).read_to_end(&mut json)?;
-    Ok(serde_json::from_slice(&json)?)
 }

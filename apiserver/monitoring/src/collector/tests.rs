@@ -7,7 +7,7 @@ use litek8s_promql::{Query, Value};
 use super::*;
 
 /// The nodes: `n1` at server `s1`; `n2`, which runs no containers, and `stuck` at `s2`; `off`; and `upstream`.
-/// Of those that answer, only `n1` and `s1` send deltas.
+/// Of those that answer, only `n1` and the servers send deltas.
 #[derive(Default)]
 struct World {
     collectors: OnceLock<[Collector; 2]>,
@@ -15,7 +15,7 @@ struct World {
     n1: std::sync::Mutex<Encoder>,
     /// The value of `x` at `n1`.
     x: AtomicUsize,
-    /// The lengths of the deltas of a round.
+    /// The lengths of the deltas of `n1` and `s1` in a round.
     deltas: std::sync::Mutex<Vec<usize>>,
 }
 
@@ -73,31 +73,20 @@ impl Cluster for Server {
         })
     }
 
-    fn scrapes_of_server<'a>(
-        &'a self,
-        server: &'a str,
-        _: usize,
-    ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
-        Box::pin(async move {
-            let Some(at) = ["s1", "s2"].iter().position(|name| *name == server) else {
-                return Ok(Bytes::from("not gzip"));
-            };
-            Ok(self.1.collectors.get().unwrap()[at].packed_scrapes().await.unwrap())
-        })
-    }
-
     fn scrapes_of_server_since<'a>(
         &'a self,
         server: &'a str,
         base: u64,
-        limit: usize,
+        _: usize,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
-            if server != "s1" {
-                return self.scrapes_of_server(server, limit).await;
+            let Some(at) = ["s1", "s2"].iter().position(|name| *name == server) else {
+                return Ok(Bytes::from("not a delta"));
+            };
+            let delta = self.1.collectors.get().unwrap()[at].scrapes_since(base).await.unwrap();
+            if server == "s1" {
+                lock(&self.1.deltas).push(delta.len());
             }
-            let delta = self.1.collectors.get().unwrap()[0].scrapes_since(base).await.unwrap();
-            lock(&self.1.deltas).push(delta.len());
             Ok(delta)
         })
     }

@@ -2,7 +2,6 @@
 //! had: replacing or deleting a file and restarting that server rotates the token on all of them.
 
 use litek8s_cluster::cluster_key::ClusterKey;
-use litek8s_cluster::features::{self, JOIN_TOKENS};
 use litek8s_cluster::record::Data;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_machinery::status::Status;
@@ -16,31 +15,26 @@ pub(crate) async fn keep(api: &Api, offer: &mut bool) -> Result<(), Failure> {
     let (key, tokens) = (api.shared.key().map_err(Status::internal)?, api.shared.tokens());
     let offering = *offer;
     let is_new = |record: &Data, own: &JoinToken| is_new(record, &key, own, offering);
-    // A server of an older version would go on with the tokens in its files.
-    if features::lagging(&api.replica, JOIN_TOKENS).is_empty() {
-        let record = RECORD.read(&api.replica.view());
-        // The new key follows within a second, or its task says why not.
-        if key.check_current(&record).is_err() {
-            return Ok(());
-        }
-        if tokens.iter().any(|own| is_new(&record, own)) {
-            let stored = RECORD.update(&api.replica, api.clock.now(), |record| {
-                key.check_current(record)?;
-                let new: Vec<&JoinToken> = tokens.iter().filter(|own| is_new(record, own)).collect();
-                let rotated = new.iter().any(|own| record.contains_key(own.user()));
-                new.iter()
-                    .try_for_each(|own| stored::replace(record, &key, own))
-                    .map_err(Status::internal)?;
-                Ok(rotated)
-            });
-            if stored.await? {
-                tracing::warn!(
-                    "a token file of this server was replaced or deleted: all servers now use the new token"
-                );
-            }
-        }
-        *offer = false;
+    let record = RECORD.read(&api.replica.view());
+    // The new key follows within a second, or its task says why not.
+    if key.check_current(&record).is_err() {
+        return Ok(());
     }
+    if tokens.iter().any(|own| is_new(&record, own)) {
+        let stored = RECORD.update(&api.replica, api.clock.now(), |record| {
+            key.check_current(record)?;
+            let new: Vec<&JoinToken> = tokens.iter().filter(|own| is_new(record, own)).collect();
+            let rotated = new.iter().any(|own| record.contains_key(own.user()));
+            new.iter().try_for_each(|own| stored::replace(record, &key, own)).map_err(Status::internal)?;
+            Ok(rotated)
+        });
+        if stored.await? {
+            tracing::warn!(
+                "a token file of this server was replaced or deleted: all servers now use the new token"
+            );
+        }
+    }
+    *offer = false;
     write_files(api)
 }
 

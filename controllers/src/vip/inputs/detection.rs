@@ -34,7 +34,7 @@ use crate::runtime::{few, later};
 
 /// The reason of a VipNetwork that waits for the nodes' reports.
 pub(crate) const DETECTING: &str = "Detecting";
-/// How long the first choice waits for a live node's report. Agents up to 0.3.0 never send one.
+/// How long the first choice waits for a live node's report.
 const REPORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 /// How long a holder stays attached while another router answers it than the other nodes. Nodes notice a new router up
 /// to 12 s apart.
@@ -272,7 +272,7 @@ impl Candidate<'_> {
 
     fn why_without_link(&self) -> String {
         match (self.report, self.obstacle) {
-            (None, _) => "its agent has not looked for the network; agents up to 0.3.0 cannot".to_owned(),
+            (None, _) => "its agent has not looked for the network yet".to_owned(),
             (Some(_), Some(obstacle)) => obstacle.chars().take(MAX_MESSAGE).collect(),
             (Some(report), None) if report.prefixes.is_empty() => "it is not on this network".to_owned(),
             (Some(report), None) => {

@@ -152,38 +152,11 @@ fn candidates<'a>(name: &str, spec: &VipNetworkSpec, objects: &'a Objects) -> Ve
         let is_current = |report: &&AttachmentReport| {
             report.interface == interface && (report.gateway == gateway || spec.bgp.is_some())
         };
-        let report = match &lease.attachments {
-            Some(reports) => reports.get(name).filter(is_current).cloned(),
-            None => report_of_old_agent(lease, name, interface, gateway),
-        };
+        let report =
+            lease.attachments.as_ref().and_then(|reports| reports.get(name)).filter(is_current).cloned();
         Some(Candidate { lease, addresses: node_addresses(node), report })
     });
     candidates.collect()
-}
-
-/// Agents up to 0.2.0 report only findings, which name their VipNetwork nowhere but in the message.
-fn report_of_old_agent(
-    lease: &LeaseFact,
-    network: &str,
-    interface: &str,
-    gateway: IpAddr,
-) -> Option<AttachmentReport> {
-    let named = format!("VipNetwork {network} ");
-    let findings = Vec::from_iter(lease.findings.iter().filter(|one| one.message.contains(&named)).cloned());
-    let has = |reason: &str| findings.iter().any(|finding| finding.reason == reason);
-    let (addressing, router) = if has("WrongNetwork") {
-        (Addressing::OtherNetwork, RouterState::Silent)
-    } else if has("WrongInterface") {
-        (Addressing::OtherInterface, RouterState::Silent)
-    } else if has("ForwardingOff") {
-        (Addressing::Unnumbered, RouterState::NotProbed)
-    } else {
-        return None;
-    };
-    let mut report = AttachmentReport::new(interface, gateway, addressing, router);
-    report.forwards = !has("ForwardingOff");
-    report.findings = findings;
-    Some(report)
 }
 
 impl Candidate<'_> {

@@ -7,7 +7,7 @@ use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipGateway, VipNetwork, client
 use super::cures::cure;
 use crate::inspect::finding::{Area, Finding, Severity};
 use crate::inspect::node_state::NodeStates;
-use crate::inspect::objects::{is_pod_ready, placed_title, title};
+use crate::inspect::objects::{placed_title, title};
 use crate::inspect::snapshot::Snapshot;
 
 /// An object whose status says what is wrong with it.
@@ -101,20 +101,6 @@ impl Snapshot {
             "no VipNetwork uses BGP, so no node connects to this router",
         );
         vec![finding.with_cure("set spec.bgp in a VipNetwork")]
-    }
-
-    /// A gateway without a ready pod uses the others, and the conditions of controllers up to 0.2.0 do not show that.
-    pub fn unready_gateway(&self, gateway: &VipGateway) -> Option<Finding> {
-        let pods = self.gateway_pods(gateway);
-        let status = gateway.status.as_ref()?;
-        let is_reported = status.conditions.iter().any(|condition| condition.reason == "NoReadyPod");
-        if is_reported || status.pods == 0 || pods.is_empty() || pods.iter().copied().any(is_pod_ready) {
-            return None;
-        }
-        let message =
-            format!("no gateway pod is ready, so {} may be unreachable", gateway.spec.destination_cidr);
-        let finding = Finding::new(Severity::Warning, Area::Vips, title(gateway), "NoReadyPod", message);
-        Some(finding.following(pods.into_iter().map(title)))
     }
 }
 

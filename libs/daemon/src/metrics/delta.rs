@@ -15,7 +15,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use sha2::{Digest, Sha256};
 
-/// Begins neither a text of metrics nor gzip, which earlier releases answer with.
+/// Begins no text of metrics, which a kubelet answers with.
 const MAGIC: &[u8] = b"\0d1";
 /// The query parameter that asks for a delta.
 const PARAMETER: &str = "delta-base=";

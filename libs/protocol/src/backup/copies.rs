@@ -1,6 +1,6 @@
 //! The restore points that are directories on a node: deleted volumes, older copies, and replaced files.
 //!
-//! Each request is a `POST` with JSON as its body. One that changes a copy is answered with a `Result<(), String>`. An agent of 0.3.0 answers 404.
+//! Each request is a `POST` with JSON as its body. One that changes a copy is answered with a `Result<(), String>`.
 
 use crate::local_path::is_restored;
 use crate::local_path::transfer::Location;

@@ -1,7 +1,7 @@
 //! Listing, downloading and restoring single files of a restore point.
 //!
 //! `POST` [`PATH`] takes a [`Request`] as JSON. The answer has one [`Event`] as JSON on each line, and ends with
-//! [`Event::Done`] or [`Event::Failed`]. Unlike a job, the work ends when its request does. An agent of 0.3.0 answers 404.
+//! [`Event::Done`] or [`Event::Failed`]. Unlike a job, the work ends when its request does.
 
 use crate::peer::Ticket;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

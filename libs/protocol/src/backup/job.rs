@@ -18,7 +18,7 @@ pub struct Job {
     pub task: Task,
     /// The way to a folder on another node.
     pub ticket: Option<Ticket>,
-    /// The most bytes a second that restic sends to the repository. An agent of 0.3.0 ignores it.
+    /// The most bytes a second that restic sends to the repository.
     #[serde(default, rename = "uploadLimit", skip_serializing_if = "Option::is_none")]
     pub upload_limit: Option<u64>,
 }
@@ -57,7 +57,7 @@ pub enum Task {
         /// The value of `--read-data-subset`: `100%`, `3/30`.
         read_data: Option<String>,
     },
-    /// Finds the size of the repository's data. It takes the exclusive lock. An agent of 0.3.0 refuses it.
+    /// Finds the size of the repository's data. It takes the exclusive lock.
     Measure,
     /// `restic forget`. It takes the exclusive lock.
     Forget {
@@ -69,7 +69,7 @@ pub enum Task {
     /// Unpacks a claim's snapshot into a new directory.
     Restore(Restore),
     /// Checks the repository, and removes damaged data from its index, so that the next backup stores it again. It takes
-    /// the exclusive lock. An agent of 0.3.0 refuses it.
+    /// the exclusive lock.
     Repair(Repair),
 }
 
@@ -97,7 +97,7 @@ pub struct Claim {
     pub path: String,
     /// The generation in the PersistentVolume.
     pub generation: u64,
-    /// The [patterns](crate::backup::Exclusions) of the paths to leave out. An agent of 0.3.0 ignores them.
+    /// The [patterns](crate::backup::Exclusions) of the paths to leave out.
     pub excluded: Vec<String>,
 }
 
@@ -119,8 +119,7 @@ pub struct Restore {
     pub bytes: u64,
     /// The inodes that it needs.
     pub inodes: u64,
-    /// The directory to create instead of `entry` if the snapshot is damaged. It gets the intact files. Without it, and on an
-    /// agent of 0.3.0, such a restore fails.
+    /// The directory to create instead of `entry` if the snapshot is damaged. It gets the intact files.
     pub partial_entry: String,
     /// Takes the `partial_entry` of an earlier attempt instead of reading the snapshot again.
     pub reuse_partial: bool,

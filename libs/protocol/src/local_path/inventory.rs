@@ -87,7 +87,7 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// From a Node's annotations. That of an agent before 0.3.0 is empty.
+    /// From a Node's annotations. That of a node with a kubelet is empty.
     pub fn of(annotations: &Labels) -> Self {
         annotations.get(INVENTORY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }

@@ -37,12 +37,12 @@ pub const CHECK_PATH: &str = "volumes/check";
 pub const SEND_PATH: &str = "volumes/send";
 /// Likewise, with `volume` and `path`, and an archive as the body: the answer is lines of [`Progress`].
 pub const RECEIVE_PATH: &str = "volumes/receive";
-/// Likewise, with `path`: the answer is a [`Stat`], which is measured with `measure=true`. Since 0.3.0.
+/// Likewise, with `path`: the answer is a [`Stat`], which is measured with `measure=true`.
 pub const STAT_PATH: &str = "volumes/stat";
 /// Likewise, with a [`Pull`] as the body: starts or continues a copy from another node, which outlives the request. The
-/// answer is a [`PullStatus`], within a second. Since 0.3.0.
+/// answer is a [`PullStatus`], within a second.
 pub const PULL_PATH: &str = "volumes/pull";
-/// Likewise, with `volume`: ends that copy, and keeps what has arrived. Since 0.3.0.
+/// Likewise, with `volume`: ends that copy, and keeps what has arrived.
 pub const STOP_PATH: &str = "volumes/stop";
 
 /// What a target is to copy.

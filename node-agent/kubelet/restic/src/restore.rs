@@ -79,17 +79,6 @@ impl Restic {
         }
     }
 
-    /// Writes a snapshot of about `size` bytes below `target`, and compares the files with it. Nothing is synced.
-    pub fn restore(
-        &self,
-        id: &str,
-        target: &Path,
-        size: u64,
-        progress: &dyn Fn(Progress),
-    ) -> Result<(), Failure> {
-        self.unpack(&Unpacking { snapshot: id, patterns: &[], target, size, progress }, &mut |_| Ok(()))
-    }
-
     fn unpack(
         &self,
         run: &Unpacking<'_>,

@@ -171,7 +171,7 @@ pub fn aims(
     candidates: &Candidates,
     seen: impl IntoIterator<Item = SocketAddr>,
 ) -> Vec<SocketAddr> {
-    // Only public addresses tell sites apart. Version 0.3.0 may offer its former LAN address as an external one.
+    // Only public addresses tell sites apart.
     let is_public = |address: &IpAddr| !is_private(*address);
     let external = candidates.addresses(CandidateKind::External).map(|address| address.ip());
     let external: BTreeSet<IpAddr> = external.filter(is_public).collect();

@@ -257,8 +257,5 @@ impl Task {
 }
 
 fn report_missing(missing: &BTreeSet<Input>) {
-    let hint = missing
-        .contains(&Input::EndpointSlices)
-        .then_some("a server that runs an earlier release does not let nodes read EndpointSlices");
-    tracing::warn!(?missing, hint, "the rules of Services stay as they are until everything is listed");
+    tracing::warn!(?missing, "the rules of Services stay as they are until everything is listed");
 }

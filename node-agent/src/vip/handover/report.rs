@@ -21,7 +21,7 @@ const FLAG_LOST: u8 = 2;
 /// The bytes of connections in a frame, which then fits the smallest MTU of IPv6.
 const MAX_BODY: usize = 1200;
 
-/// The longest pause between two reports. Agents of 0.3.0 do not repeat them in between.
+/// The longest pause between two reports.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// How many connections a node reports for all of its former VIPs.
 pub(super) const MAX_REPORTED: usize = 16_384;
@@ -33,7 +33,7 @@ pub(super) enum Phase {
     Draining,
     /// The sender has released it just now.
     Released,
-    /// The sender has lost it together with all connections, in a reboot or shutdown. To 0.3.0 that is a release.
+    /// The sender has lost it together with all connections, in a reboot or shutdown.
     Lost,
 }
 

@@ -150,7 +150,7 @@ fn a_grace_period_ends_ten_seconds_after_the_last_holder_fell_silent() {
 fn a_grace_period_ends_at_once_when_the_last_holder_has_lost_its_connections() {
     let (mut holders, mut grace, now) = (FormerHolders::default(), GracePeriods::default(), Instant::now());
     let lost = encode(VIP, Phase::Lost, 1, &BTreeSet::new());
-    assert_eq!(lost[0][5], 0b11, "0.3.0 reads the lowest bit as a release, and ignores the others");
+    assert_eq!(lost[0][5], 0b11, "the flags are those that 0.4.0 reads");
     grace.begin(VIP, LastHolder::Known(A), now + SILENCE_TIMEOUT);
     assert!(!grace.shorten(deliver(&mut holders, B, &lost)[0], now), "another node has rebooted");
     assert!(grace.shorten(deliver(&mut holders, A, &lost)[0], now));

@@ -125,10 +125,10 @@ fn nodes_behind_one_router_are_attached_with_their_own_interfaces() {
 }
 
 #[test]
-fn an_agent_that_cannot_detect_is_waited_for_briefly_and_never_attached() {
+fn an_agent_that_does_not_detect_is_waited_for_briefly_and_never_attached() {
     let mut world = World::new("192.168.1.50", &["a", "old"]);
     world.hears("a", HOME);
-    // This is what an agent of 0.3.0 still reports after the three fields were removed from the VipNetwork.
+    // Its report is from before the three fields were removed from the VipNetwork.
     world.report("old", AttachmentReport::new("eth0", [192, 168, 1, 1].into(), Addressing::InNetwork, HOME));
     assert_eq!(world.detect().wake, Some(at(10)));
     world.second = 10;

@@ -111,16 +111,3 @@ fn a_neighbour_is_off_link_only_while_the_router_answers_others() {
         assert_eq!(exclusions([node("192.168.1.2", router), swapped]), [None, expected]);
     }
 }
-
-#[test]
-fn an_old_agent_is_left_out_by_its_finding_about_this_network() {
-    for (network, expected) in [("home", Some(OtherNetwork)), ("home-2", None)] {
-        let message = format!("the gateway 192.168.1.1 of VipNetwork {network} does not answer on eth0");
-        let findings = vec![Finding { reason: "WrongNetwork".into(), message }];
-        let old = |node: &str, findings| LeaseFact { node: node.into(), findings, ..LeaseFact::default() };
-        assert_eq!(
-            exclusions([old("192.168.1.2", Vec::new()), old("192.0.2.1", findings)]),
-            [None, expected]
-        );
-    }
-}

@@ -23,11 +23,6 @@ pub(crate) fn run(
     let Restore { snapshot, source, volume, entry, .. } = request;
     let size = restic.restore_size(snapshot, request.bytes)?;
     let unpack = |root: &Path| -> anyhow::Result<Paths> {
-        // A command of 0.3.0 would take a partial result for a complete one.
-        if request.partial_entry.is_empty() {
-            restic.restore(snapshot, root, size, progress)?;
-            return Ok(Paths::default());
-        }
         Ok(restic.restore_intact(Selection::new(snapshot, source, &[String::new()]), root, size, progress)?)
     };
     let missing = store.create_restored(request, room_for(size, request.inodes), unpack).map_err(failure)?;

@@ -74,9 +74,7 @@ impl Store {
                 && folder_of(Path::new(it)) == folder_of(path)
         };
         ensure!(
-            is_valid(entry)
-                && (partial_entry.is_empty()
-                    || (is_valid(partial_entry) && copies::is_partial(partial_entry))),
+            is_valid(entry) && is_valid(partial_entry) && copies::is_partial(partial_entry),
             "{entry} is not a valid directory for a backup of {volume}"
         );
         ensure!(
@@ -176,6 +174,7 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let (store, mut request) = (Store::new(state.path(), None), Restore::default());
         request.entry = restored_entry(store.folder.to_str().unwrap(), "pvc-1", "ns", "data", "ab-0");
+        request.partial_entry = format!("{}{}", request.entry, copies::PARTIAL_SUFFIX);
         (request.volume, request.source) = ("pvc-1".to_owned(), "/claims/data".to_owned());
         (state, store, request)
     }
@@ -188,7 +187,6 @@ mod tests {
     #[test]
     fn a_partial_result_has_its_own_name_and_is_taken_again_only_on_request() {
         let (_state, store, mut request) = fixture();
-        request.partial_entry = format!("{}{}", request.entry, copies::PARTIAL_SUFFIX);
         let mut missing = Paths::default();
         missing.push("photo".to_owned());
         let exist =
@@ -231,8 +229,7 @@ mod tests {
     #[test]
     fn a_result_that_another_volume_uses_is_neither_erased_nor_taken_again() {
         for is_damaged in [true, false] {
-            let (_state, store, mut request) = fixture();
-            request.partial_entry = format!("{}{}", request.entry, copies::PARTIAL_SUFFIX);
+            let (_state, store, request) = fixture();
             let mut missing = Paths::default();
             if is_damaged {
                 missing.push("photo".to_owned());
