@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::header::X_CONTENT_TYPE_OPTIONS;
 use http::{HeaderValue, StatusCode};
-use litek8s_daemon::health::{CheckResult, report};
+use litek8s_daemon::health::{CheckResult, Unhealthy, report};
 
 use crate::api::Api;
 use crate::backends::api_services;
@@ -58,8 +58,8 @@ impl Health {
                 && name != LEADER
                 && name != DISK
             {
-                tracing::debug!(endpoint, check = name.as_str(), why, "a health check fails");
-                *result = Err("reason withheld".to_owned());
+                tracing::debug!(endpoint, check = name.as_str(), why = why.0, "a health check fails");
+                *result = Err(Unhealthy("reason withheld".to_owned()));
             }
         }
         let excluded: Vec<&str> = query.all("exclude").collect();
@@ -93,17 +93,17 @@ impl Health {
     }
 
     /// The first check of `/readyz` that fails, with its reason.
-    pub(crate) fn readiness(&self, api: &Api) -> Result<(), String> {
+    pub(crate) fn readiness(&self, api: &Api) -> Result<(), Unhealthy> {
         let mut results = self.results("readyz", api).into_iter();
-        results.try_for_each(|(name, result)| result.map_err(|why| format!("{name}: {why}")))
+        results.try_for_each(|(name, result)| result.map_err(|why| Unhealthy(format!("{name}: {why}"))))
     }
 
     fn results(&self, endpoint: &str, api: &Api) -> Vec<CheckResult> {
         let status = api.replica.status();
         let check = |name: &str, good: bool, bad: &str| {
-            (name.to_owned(), if good { Ok(()) } else { Err(bad.to_owned()) })
+            (name.to_owned(), if good { Ok(()) } else { Err(Unhealthy(bad.to_owned())) })
         };
-        let log = || status.failure.clone().map_or(Ok(()), Err);
+        let log = || status.failure.clone().map(Unhealthy).map_or(Ok(()), Err);
         // A server without a leader is live: a restart would not help.
         let mut results =
             vec![check("ping", true, ""), ("log".to_owned(), log()), ("etcd".to_owned(), log())];
@@ -136,7 +136,7 @@ impl Health {
                 .disk_status()
                 .blocked
                 .map(|error| format!("the Raft log cannot be written: {error}"));
-            results.push((DISK.to_owned(), full.or(blocked).or(slow).map_or(Ok(()), Err)));
+            results.push((DISK.to_owned(), full.or(blocked).or(slow).map(Unhealthy).map_or(Ok(()), Err)));
             results.push(check(
                 "shutdown",
                 !self.draining.load(Ordering::Relaxed),

@@ -14,9 +14,9 @@ mod writer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use http::{Method, StatusCode};
-use litek8s_cluster::peers::Peers;
+use litek8s_cluster::peers::{HeartbeatRefusal, Peers};
 use litek8s_liveness::heartbeat::Heartbeat;
 use litek8s_machinery::status::{Reason, Status};
 use litek8s_raft::ReplicaStatus;
@@ -70,7 +70,7 @@ pub(crate) fn accept_forwarded(api: &Arc<Api>, peers: &Peers) {
             let (api, heartbeat) = api.zip(Heartbeat::from_path(&path)).ok_or("the leader cannot take it")?;
             receive(&api, &api.replica.status(), heartbeat).await
         };
-        confirmed.boxed()
+        confirmed.map_err(HeartbeatRefusal).boxed()
     }));
 }
 

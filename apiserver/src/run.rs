@@ -34,6 +34,7 @@ use litek8s_cluster::snapshot;
 use litek8s_cluster::storage::store_failure;
 use litek8s_cluster::succession::former;
 use litek8s_cluster::tls::PeerTls;
+use litek8s_daemon::health::Unhealthy;
 use litek8s_daemon::join_token::JoinToken;
 use litek8s_daemon::lock::DirectoryLock;
 use litek8s_daemon::servers::ServersFile;
@@ -259,10 +260,10 @@ impl Server {
     }
 
     /// A function that says whether `/readyz` succeeds, and otherwise why not. It does not keep the server alive.
-    pub fn readiness(&self) -> impl Fn() -> Result<(), String> + Send + use<> {
+    pub fn readiness(&self) -> impl Fn() -> Result<(), Unhealthy> + Send + use<> {
         let stack = Arc::downgrade(&self.stack);
         move || {
-            let stack = stack.upgrade().ok_or_else(|| "the server has stopped".to_owned())?;
+            let stack = stack.upgrade().ok_or_else(|| Unhealthy("the server has stopped".to_owned()))?;
             stack.health.readiness(&stack.api)
         }
     }

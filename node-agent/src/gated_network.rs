@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join3};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use litek8s_attachments::{Attachments, Confinement};
-use litek8s_kubelet::PodNetwork;
+use litek8s_kubelet::{NetworkError, PodNetwork};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -69,19 +69,25 @@ impl<N> GatedNetwork<N> {
 }
 
 impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
-    fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
+    fn set_up<'a>(
+        &'a self,
+        pod: &'a Pod,
+        netns: &'a Path,
+    ) -> BoxFuture<'a, Result<Vec<IpAddr>, NetworkError>> {
         Box::pin(async move {
             let (addresses, services, gateways) =
                 join3(self.network.set_up(pod, netns), self.egress.catch_up(pod), self.clients.catch_up(pod))
                     .await;
             let addresses = addresses?;
-            services.and(gateways)?;
-            self.egress.admit(pod, &addresses).await?;
-            self.clients.admit(pod).await?;
-            self.attachments.attach(pod, netns, &addresses).await?;
+            services.and(gateways).map_err(NetworkError::NotAdmitted)?;
+            self.egress.admit(pod, &addresses).await.map_err(NetworkError::NotAdmitted)?;
+            self.clients.admit(pod).await.map_err(NetworkError::NotAdmitted)?;
+            let attached = self.attachments.attach(pod, netns, &addresses).await;
+            attached.map_err(|error| NetworkError::Attachment(error.to_string()))?;
             self.wait_for_services().await;
             // Last, because it may publish the addresses.
-            self.policy.admit(Some(pod), &addresses).await?;
+            let admitted = self.policy.admit(Some(pod), &addresses).await;
+            admitted.map_err(|error| NetworkError::NotAdmitted(error.to_string()))?;
             Ok(addresses)
         })
     }
@@ -90,7 +96,7 @@ impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
         self.attachments.adopt(pod, open_netns);
     }
 
-    fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), NetworkError>> {
         Box::pin(async move {
             self.attachments.remove(uid).await;
             self.egress.release(uid).await;
@@ -98,7 +104,7 @@ impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
         })
     }
 
-    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), NetworkError>> {
         Box::pin(async move {
             self.attachments.detach(uid).await;
             self.egress.release(uid).await;
@@ -115,14 +121,14 @@ impl<N: PodNetwork> PodNetwork for GatedNetwork<N> {
         })
     }
 
-    fn admit_to_host(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn admit_to_host(&self) -> BoxFuture<'_, Result<(), NetworkError>> {
         Box::pin(async move {
             self.wait_for_services().await;
-            self.egress.restored().await
+            self.egress.restored().await.map_err(NetworkError::NotAdmitted)
         })
     }
 
-    fn pods(&self) -> BoxFuture<'_, Result<BTreeSet<String>, String>> {
+    fn pods(&self) -> BoxFuture<'_, Result<BTreeSet<String>, NetworkError>> {
         Box::pin(async move {
             Ok(self.network.pods().await?.into_iter().chain(self.attachments.pods()).collect())
         })

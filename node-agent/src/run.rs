@@ -78,7 +78,9 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             all.push(Box::new(
                 Cni::service(context, network.clone(), policy_gate).context(NEEDS_CAPABILITIES)?,
             ));
-            let connect_pod = Box::new(move || network.clone().probe_pod().boxed());
+            let connect_pod = Box::new(move || {
+                network.clone().probe_pod().map(|pod| pod.map_err(|error| error.to_string())).boxed()
+            });
             all.push(Box::new(StreamServer::new(context, kubelet.containers(), connect_pod, forwards)));
             all.push(Box::new(kubelet));
             all.push(Box::new(proxy));

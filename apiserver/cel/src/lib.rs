@@ -44,10 +44,10 @@ mod value;
 
 pub use budget::OUT_OF_BUDGET;
 pub use literal::Returns;
-pub use program::{Program, selects};
+pub use program::{CompileError, Program, selects};
 pub use rules::{Rules, definition, has_rules};
 pub use stack::on_large_stack;
-pub use value::{to_cel, to_json};
+pub use value::{ToJsonError, to_cel, to_json};
 
 #[cfg(test)]
 mod tests;

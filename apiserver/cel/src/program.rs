@@ -24,6 +24,20 @@ const MAX_LENGTH: usize = 16 * 1024;
 /// The deepest expression, limited by the recursion of the interpreter.
 const MAX_DEPTH: usize = 64;
 
+/// Why an expression is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum CompileError {
+    /// It cannot be parsed, or is too long.
+    #[error("{0}")]
+    Syntax(String),
+    /// It uses an unknown name or mismatched operands, or is nested too deeply.
+    #[error("{0}")]
+    Check(String),
+    /// Its result obviously has another type than it must have.
+    #[error("{0}")]
+    ResultType(String),
+}
+
 /// An expression that is ready for evaluation.
 pub struct Program {
     expression: IdedExpr,
@@ -33,8 +47,8 @@ pub struct Program {
 
 impl Program {
     /// Compiles a rule over `self` and `oldSelf`, which have this schema.
-    pub fn compile(text: &str, schema: &Schema, is_root: bool) -> Result<Self, String> {
-        let expression = parse(text)?;
+    pub(crate) fn compile(text: &str, schema: &Schema, is_root: bool) -> Result<Self, CompileError> {
+        let expression = parse(text).map_err(CompileError::Syntax)?;
         let mut check = Check {
             root: is_root.then_some(schema),
             bound: Vec::new(),
@@ -44,7 +58,7 @@ impl Program {
         };
         check.bound.push(("self".to_owned(), Some(schema)));
         check.bound.push(("oldSelf".to_owned(), None));
-        check.expression(&expression, 0)?;
+        check.expression(&expression, 0).map_err(CompileError::Check)?;
         Ok(Self::new(expression, check.uses_old_self))
     }
 
@@ -59,13 +73,13 @@ impl Program {
         text: &str,
         names: &[&str],
         variables: &BTreeMap<String, Program>,
-    ) -> Result<Self, String> {
-        Self::over_values(parse(text)?, names, variables, false)
+    ) -> Result<Self, CompileError> {
+        Self::over_values(parse(text).map_err(CompileError::Syntax)?, names, variables, false)
     }
 
     /// Compiles an expression over one value without a schema, in which `a__dot__b` selects the key `a.b`.
-    pub fn compile_escaped(text: &str, name: &str) -> Result<Self, String> {
-        let mut expression = parse(text)?;
+    pub fn compile_escaped(text: &str, name: &str) -> Result<Self, CompileError> {
+        let mut expression = parse(text).map_err(CompileError::Syntax)?;
         fields::unescape(&mut expression);
         Self::over_values(expression, &[name], &BTreeMap::new(), false)
     }
@@ -76,7 +90,7 @@ impl Program {
         text: &str,
         names: &[(&str, Option<&Schema>)],
         variables: &BTreeMap<String, Program>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CompileError> {
         let mut check = Check {
             root: names.iter().find_map(|(_, schema)| *schema),
             bound: names.iter().map(|(name, schema)| ((*name).to_owned(), *schema)).collect(),
@@ -84,7 +98,10 @@ impl Program {
             variables: Some(variables),
             literals: false,
         };
-        check.expression(&parse(text)?, 0).map(drop)
+        check
+            .expression(&parse(text).map_err(CompileError::Syntax)?, 0)
+            .map(drop)
+            .map_err(CompileError::Check)
     }
 
     /// Like [`Self::compile_dynamic`], for the expression of a mutation, which may contain `Object{…}` and
@@ -94,9 +111,9 @@ impl Program {
         names: &[&str],
         variables: &BTreeMap<String, Program>,
         returns: Returns,
-    ) -> Result<Self, String> {
-        let expression = parse(text)?;
-        returns.check(&expression)?;
+    ) -> Result<Self, CompileError> {
+        let expression = parse(text).map_err(CompileError::Syntax)?;
+        returns.check(&expression).map_err(CompileError::ResultType)?;
         Self::over_values(expression, names, variables, true)
     }
 
@@ -105,11 +122,11 @@ impl Program {
         names: &[&str],
         variables: &BTreeMap<String, Program>,
         literals: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CompileError> {
         let bound = names.iter().map(|name| ((*name).to_owned(), None)).collect();
         let mut check =
             Check { root: None, bound, uses_old_self: false, variables: Some(variables), literals };
-        check.expression(&expression, 0)?;
+        check.expression(&expression, 0).map_err(CompileError::Check)?;
         dynamic::lower(&mut expression, &mut Vec::new());
         Ok(Self::new(expression, false))
     }

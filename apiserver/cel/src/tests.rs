@@ -10,7 +10,7 @@ use crate::{Program, dynamic, on_large_stack, to_cel};
 
 fn evaluate(text: &str) -> Result<Value, String> {
     let compile = || Program::compile_dynamic(text, &["object", "oldObject"], &dynamic::Variables::new());
-    let program = on_large_stack(compile).unwrap()?;
+    let program = on_large_stack(compile).unwrap().map_err(|error| error.to_string())?;
     let object = json!({"data": {"mode": "safe"}, "count": 2, "ports": [{}, {"name": "web"}]});
     let bindings = vec![("object", to_cel(&object, None)), ("oldObject", Value::Null)];
     let result = dynamic::evaluate(bindings, Arc::default(), program.depth(), |scope| program.run(scope));

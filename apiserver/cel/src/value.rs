@@ -68,8 +68,19 @@ pub(crate) fn unescaped(name: &str) -> Cow<'_, str> {
     Cow::Owned(name.replace("__underscores__", "__"))
 }
 
+/// Why a value has no form in JSON.
+#[derive(Debug, thiserror::Error)]
+pub enum ToJsonError {
+    /// A map has this key.
+    #[error("map key {0} is not a string")]
+    Key(String),
+    /// JSON lacks the type with this name.
+    #[error("a value of type {0} cannot be a part of an object")]
+    Type(String),
+}
+
 /// Converts the result of an expression to JSON, with sorted fields.
-pub fn to_json(value: &Cel) -> Result<Value, String> {
+pub fn to_json(value: &Cel) -> Result<Value, ToJsonError> {
     Ok(match value {
         Cel::Null => Value::Null,
         Cel::Bool(truth) => Value::Bool(*truth),
@@ -84,14 +95,14 @@ pub fn to_json(value: &Cel) -> Result<Value, String> {
             let mut fields = BTreeMap::new();
             for (key, value) in map.map.iter() {
                 let Key::String(key) = key else {
-                    return Err(format!("map key {key} is not a string"));
+                    return Err(ToJsonError::Key(key.to_string()));
                 };
                 fields.insert(key.to_string(), to_json(value)?);
             }
             Value::Object(fields.into_iter().collect())
         }
         Cel::Duration(_) | Cel::Function(..) | Cel::Opaque(_) => {
-            return Err(format!("a value of type {} cannot be a part of an object", value.type_of()));
+            return Err(ToJsonError::Type(value.type_of().to_string()));
         }
     })
 }

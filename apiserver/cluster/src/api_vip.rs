@@ -30,25 +30,37 @@ impl ApiVips {
     }
 }
 
-impl FromStr for ApiVips {
-    type Err = String;
+/// Why a text is not a list of the API's VIPs.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiVipsError {
+    /// An entry is not an IP address.
+    #[error("expected an IP address without a prefix length or port")]
+    NotAnAddress,
+    /// No server can hold this address.
+    #[error("{0} is a special address: use an unused address on the servers' LAN")]
+    Special(IpAddr),
+    /// Two addresses have the same family.
+    #[error("expected at most one address of each family")]
+    SameFamily,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for ApiVips {
+    type Err = ApiVipsError;
+
+    fn from_str(text: &str) -> Result<Self, ApiVipsError> {
         let mut vips = Self::default();
         for word in text.split(',').filter(|_| text != Self::NONE) {
             let address = word.trim().parse::<IpAddr>().map(|address| address.to_canonical());
-            let address = address.map_err(|_| "expected an IP address without a prefix length or port")?;
+            let address = address.map_err(|_| ApiVipsError::NotAnAddress)?;
             let is_link_scoped = match address {
                 IpAddr::V4(address) => address.is_broadcast() || address.is_link_local(),
                 IpAddr::V6(address) => address.is_unicast_link_local(),
             };
             if is_link_scoped || address.is_unspecified() || address.is_loopback() || address.is_multicast() {
-                return Err(format!(
-                    "{address} is a special address: use an unused address on the servers' LAN"
-                ));
+                return Err(ApiVipsError::Special(address));
             }
             if vips.0[usize::from(address.is_ipv6())].replace(address).is_some() {
-                return Err("expected at most one address of each family".to_owned());
+                return Err(ApiVipsError::SameFamily);
             }
         }
         Ok(vips)
@@ -140,7 +152,7 @@ mod tests {
             ("192.0.2.9,192.0.2.10", "at most one"),
         ] {
             for text in texts.split(' ') {
-                assert!(text.parse::<ApiVips>().unwrap_err().contains(error), "{text}");
+                assert!(text.parse::<ApiVips>().unwrap_err().to_string().contains(error), "{text}");
             }
         }
     }

@@ -50,7 +50,7 @@ struct Head {
 pub enum ContentError {
     /// The store has no current snapshot, for example because there is no quorum.
     #[error(transparent)]
-    Store(Box<dyn std::error::Error + Send + Sync>),
+    Store(litek8s_raft::ExportError),
     /// The cluster's key cannot be read.
     #[error(transparent)]
     Key(io::Error),
@@ -69,7 +69,7 @@ pub enum ContentError {
 /// the caller reads it.
 pub async fn content(replica: &Replica, shared: &Shared) -> Result<Box<dyn Read + Send>, ContentError> {
     let key = ClusterKey::read(&shared.data_dir).map_err(ContentError::Key)?;
-    let snapshot = replica.export().await.map_err(|error| ContentError::Store(error.into()))?;
+    let snapshot = replica.export().await.map_err(ContentError::Store)?;
     let head = head(shared)?;
     // The key among the files has to open the records in the snapshot.
     key.check_current(&CERTIFICATES.read(&replica.view()))

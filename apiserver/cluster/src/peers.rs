@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::tls::PeerTls;
 use addresses::AddressBook;
-pub use heartbeats::{ForwardError, HeartbeatHandler};
+pub use heartbeats::{ForwardError, HeartbeatHandler, HeartbeatRefusal};
 pub(crate) use link::Handler;
 use link::within;
 pub use link::{Io, Stream};

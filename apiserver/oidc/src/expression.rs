@@ -35,7 +35,11 @@ impl Expression {
         let bindings = vec![(self.variable, input.clone())];
         let result = dynamic::evaluate(bindings, Arc::default(), self.program.depth(), |scope| {
             let value = self.program.run(scope).map_err(|error| dynamic::describe(&error))?;
-            if dynamic::exhausted() { Err("cost limit exceeded".to_owned()) } else { to_json(&value) }
+            if dynamic::exhausted() {
+                Err("cost limit exceeded".to_owned())
+            } else {
+                to_json(&value).map_err(|error| error.to_string())
+            }
         });
         let result = result.unwrap_or_else(|| Err("no thread could be started".to_owned()));
         result.map_err(|error| format!("failed to evaluate '{}': {error}", self.text))

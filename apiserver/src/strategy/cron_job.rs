@@ -27,9 +27,9 @@ impl Strategy for CronJob {
             let detail = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
             errors.push(FieldError::invalid("spec.schedule", schedule, detail));
         } else if !schedule.is_empty()
-            && let Err(detail) = Schedule::parse(schedule, jiff::tz::TimeZone::UTC)
+            && let Err(error) = Schedule::parse(schedule, jiff::tz::TimeZone::UTC)
         {
-            errors.push(FieldError::invalid("spec.schedule", schedule, detail));
+            errors.push(FieldError::invalid("spec.schedule", schedule, error.to_string()));
         }
         errors
     }

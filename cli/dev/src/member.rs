@@ -41,8 +41,13 @@ impl fmt::Display for Member {
     }
 }
 
+/// A text that names no member.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: expected node-1, node-2, …, outside, server, server-2, …, witness, home-1, …, lan or pod-NAME")]
+pub struct UnknownMember(String);
+
 impl FromStr for Member {
-    type Err = String;
+    type Err = UnknownMember;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let number = |prefix: &str, least: u8, most: u8| {
@@ -61,11 +66,6 @@ impl FromStr for Member {
                 .or_else(|| number("home-", 1, MOST_HOMES).map(Self::Home))
                 .or_else(|| text.strip_prefix("pod-").and_then(pod)),
         }
-        .ok_or_else(|| {
-            format!(
-                "{text}: expected node-1, node-2, …, outside, server, server-2, …, witness, home-1, …, \
-             lan or pod-NAME"
-            )
-        })
+        .ok_or_else(|| UnknownMember(text.to_owned()))
     }
 }

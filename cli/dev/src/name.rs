@@ -28,22 +28,25 @@ impl ClusterName {
     }
 }
 
+/// A text that cannot be the name of a cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("a cluster name must consist of 1 to {LONGEST} lower-case letters and digits")]
+pub struct InvalidClusterName;
+
 impl FromStr for ClusterName {
-    type Err = String;
+    type Err = InvalidClusterName;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
         if text.is_empty() || text.len() > LONGEST || !text.chars().all(allowed) {
-            return Err(format!(
-                "a cluster name must consist of 1 to {LONGEST} lower-case letters and digits"
-            ));
+            return Err(InvalidClusterName);
         }
         Ok(Self(text.to_owned()))
     }
 }
 
 impl TryFrom<String> for ClusterName {
-    type Error = String;
+    type Error = InvalidClusterName;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()

@@ -53,6 +53,6 @@ pub(crate) fn of_definition(object: &Object) -> Option<Judgement> {
             Some((Verdict::Note, format!("its nodes need the CNI plugins {} ({PAGE})", types.join(", "))))
         }
         Err(_) if object.content["spec"]["config"].as_str().is_some_and(|it| it.contains(UNKNOWN)) => None,
-        Err(why) => Some((Verdict::Edit, why)),
+        Err(why) => Some((Verdict::Edit, why.to_string())),
     }
 }

@@ -1,16 +1,21 @@
 //! Parses the flags that count seconds, so that they take the same durations as all others.
 
+/// A text is not a number of whole seconds in the flag's range.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("expected whole seconds, as in 90, 90s or 1m30s")]
+pub struct InvalidSeconds;
+
 /// Whole seconds from `90`, `90s` or `1m30s`.
 ///
 /// # Errors
 /// When the text is no such duration, or too large for `T`.
-pub fn seconds<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub fn seconds<T: TryFrom<u64>>(text: &str) -> Result<T, InvalidSeconds> {
     let with_unit = || {
         let duration = text.parse::<jiff::SignedDuration>().ok().filter(|it| it.subsec_nanos() == 0)?;
         u64::try_from(duration.as_secs()).ok()
     };
     let seconds = text.parse().ok().or_else(with_unit).and_then(|seconds| T::try_from(seconds).ok());
-    seconds.ok_or_else(|| "expected whole seconds, as in 90, 90s or 1m30s".to_owned())
+    seconds.ok_or(InvalidSeconds)
 }
 
 #[cfg(test)]

@@ -2,8 +2,13 @@
 
 use std::fmt::Write;
 
+/// Why a check of health or readiness fails.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Unhealthy(pub String);
+
 /// The name of a check, and what is wrong if it failed.
-pub type CheckResult = (String, Result<(), String>);
+pub type CheckResult = (String, Result<(), Unhealthy>);
 
 /// The response of a health endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +59,7 @@ mod tests {
     use super::*;
 
     fn checks() -> Vec<CheckResult> {
-        vec![("ping".into(), Ok(())), ("raft".into(), Err("no leader".into()))]
+        vec![("ping".into(), Ok(())), ("raft".into(), Err(Unhealthy("no leader".into())))]
     }
 
     #[test]

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::connections::{Limiter, Limits, Reason};
+use crate::health::Unhealthy;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::{accept, health, open_files};
 
@@ -31,12 +32,12 @@ const FORBIDDEN: &str = "the metrics are served only to private networks and to 
 
 /// Whether a daemon is ready, and if not, why. Clones share the state.
 #[derive(Debug, Clone)]
-pub struct Readiness(Arc<Mutex<Result<(), String>>>);
+pub struct Readiness(Arc<Mutex<Result<(), Unhealthy>>>);
 
 impl Readiness {
     /// Not ready, for the reason `why`.
     pub fn new(why: &str) -> Self {
-        Self(Arc::new(Mutex::new(Err(why.to_owned()))))
+        Self(Arc::new(Mutex::new(Err(Unhealthy(why.to_owned())))))
     }
 
     /// Reports the daemon as ready.
@@ -46,26 +47,31 @@ impl Readiness {
 
     /// Reports the daemon as not ready, for the reason `why`.
     pub fn unready(&self, why: &str) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Err(why.to_owned());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Err(Unhealthy(why.to_owned()));
     }
 
     /// The reason if the daemon is not ready.
-    pub fn result(&self) -> Result<(), String> {
+    pub fn result(&self) -> Result<(), Unhealthy> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
+
+/// A text that is not an address with a port.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is not of the form ADDRESS:PORT")]
+pub struct InvalidAddress(String);
 
 /// Parses `ADDRESS:PORT`. An IPv6 address needs no brackets, because the downward API gives a pod its address without
 /// them. The port is what follows the last colon.
 ///
 /// # Errors
 /// When the text is not of this form.
-pub fn address(text: &str) -> Result<SocketAddr, String> {
+pub fn address(text: &str) -> Result<SocketAddr, InvalidAddress> {
     let apart = || -> Option<SocketAddr> {
         let (address, port) = text.rsplit_once(':')?;
         Some(SocketAddr::new(address.parse().ok()?, port.parse().ok()?))
     };
-    text.parse().ok().or_else(apart).ok_or_else(|| format!("{text} is not of the form ADDRESS:PORT"))
+    text.parse().ok().or_else(apart).ok_or_else(|| InvalidAddress(text.to_owned()))
 }
 
 /// Opens the listener. `[::]` listens on all addresses, also if the kernel has no IPv6.
@@ -183,7 +189,10 @@ mod tests {
             assert_eq!(address(text).unwrap().to_string(), read);
         }
         for text in ["", "9479", "192.0.2.1", "host:9479", "192.0.2.1:port", "192.0.2.1:70000"] {
-            assert_eq!(address(text), Err(format!("{text} is not of the form ADDRESS:PORT")));
+            assert_eq!(
+                address(text).unwrap_err().to_string(),
+                format!("{text} is not of the form ADDRESS:PORT")
+            );
         }
     }
 

@@ -7,6 +7,18 @@ use std::sync::LazyLock;
 /// The user and group `nobody`, as which the kernel shows the IDs that a namespace lacks.
 const OVERFLOW_ID: u32 = 65_534;
 
+/// A user or group that the namespace lacks. The message is for the pod's owner.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{kind} {id} does not exist on this node, which runs in a user namespace: use an ID up to {highest}, or \
+     map more IDs into the node's container"
+)]
+pub struct UnmappedId {
+    kind: &'static str,
+    id: u32,
+    highest: u32,
+}
+
 /// A user namespace other than the host's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserNamespace {
@@ -32,20 +44,16 @@ impl UserNamespace {
         (users.count() < u64::from(u32::MAX)).then_some(Self { users, groups })
     }
 
-    /// Fails with a message for the pod's owner if the namespace lacks the user or one of the groups.
+    /// Fails if the namespace lacks the user or one of the groups.
     ///
     /// # Errors
-    /// The message, which names the first missing ID.
-    pub fn check(&self, user: Option<u32>, groups: impl IntoIterator<Item = u32>) -> Result<(), String> {
+    /// The first missing ID.
+    pub fn check(&self, user: Option<u32>, groups: impl IntoIterator<Item = u32>) -> Result<(), UnmappedId> {
         let user = user.map(|id| ("user", id, &self.users));
         let mut wanted = user.into_iter().chain(groups.into_iter().map(|id| ("group", id, &self.groups)));
-        wanted.find(|(_, id, known)| !known.contains(*id)).map_or(Ok(()), |(kind, id, known)| {
-            Err(format!(
-                "{kind} {id} does not exist on this node, which runs in a user namespace: use an ID up to {}, or \
-                 map more IDs into the node's container",
-                known.at_most(id)
-            ))
-        })
+        wanted
+            .find(|(_, id, known)| !known.contains(*id))
+            .map_or(Ok(()), |(kind, id, known)| Err(UnmappedId { kind, id, highest: known.at_most(id) }))
     }
 }
 
@@ -107,7 +115,7 @@ mod tests {
     fn a_missing_id_is_named_with_the_limit() {
         let lxc = with_map("0 100000 65536").unwrap();
         assert_eq!(lxc.check(Some(65_535), [0, 2000]), Ok(()));
-        let message = lxc.check(Some(1), [2, 70_000]).unwrap_err();
+        let message = lxc.check(Some(1), [2, 70_000]).unwrap_err().to_string();
         assert!(
             message.starts_with("group 70000 does not exist") && message.contains("up to 65535"),
             "{message}"

@@ -171,19 +171,29 @@ pub fn apply(
     Ok(object)
 }
 
+/// Why [`lay_over`] refuses a configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum LayOverError {
+    /// The schema lacks one of its fields, or declares another type.
+    #[error("{0}")]
+    Fields(String),
+    /// The lists or maps at these paths would be replaced as a whole.
+    #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
+    Atomic(Vec<String>),
+    /// It cannot be merged with the object.
+    #[error("failed to merge patch: {0}")]
+    Merge(String),
+}
+
 /// Lays every field of `applied`, `null` included, over `live` without recording an owner. This is how the apply
-/// configuration of a MutatingAdmissionPolicy changes an object. The error names what in `applied` the schema does not
-/// have, or which list or map would be replaced as a whole.
-pub fn lay_over(schema: &Schema, live: &Value, applied: &Value) -> Result<Value, String> {
-    check::fields(schema, applied)?;
+/// configuration of a MutatingAdmissionPolicy changes an object.
+pub fn lay_over(schema: &Schema, live: &Value, applied: &Value) -> Result<Value, LayOverError> {
+    check::fields(schema, applied).map_err(LayOverError::Fields)?;
     let whole = check::wholes(schema, applied);
     if !whole.is_empty() {
-        let list = whole.join(", ");
-        return Err(format!(
-            "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {list}"
-        ));
+        return Err(LayOverError::Atomic(whole));
     }
-    merge::merge(schema, live, applied).map_err(|error| format!("failed to merge patch: {error}"))
+    merge::merge(schema, live, applied).map_err(|error| LayOverError::Merge(error.to_string()))
 }
 
 enum Failed {

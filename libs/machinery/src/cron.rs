@@ -20,6 +20,41 @@ pub enum Schedule {
     At(Clock, TimeZone),
 }
 
+/// What is wrong with a schedule, in the words of `robfig/cron`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ScheduleError {
+    /// The duration after `@every` is invalid.
+    #[error("failed to parse duration {0}")]
+    Duration(String),
+    /// The word after `@` is unknown.
+    #[error("unrecognized descriptor: {0}")]
+    Descriptor(String),
+    /// There are not five fields, but these.
+    #[error("expected exactly 5 fields, found {}: [{}]", .0.len(), .0.join(" "))]
+    FieldCount(Vec<String>),
+    /// A range has several steps.
+    #[error("too many slashes: {0}")]
+    Slashes(String),
+    /// A range has more than two ends.
+    #[error("too many hyphens: {0}")]
+    Hyphens(String),
+    /// A range has the step 0.
+    #[error("step of range should be a positive number: {0}")]
+    ZeroStep(String),
+    /// A value is neither a number nor a name.
+    #[error("failed to parse int from {0}")]
+    Number(String),
+    /// The start of a range, the field's minimum, and the range.
+    #[error("beginning of range ({0}) below minimum ({1}): {2}")]
+    BelowMinimum(u32, u32, String),
+    /// The end of a range, the field's maximum, and the range.
+    #[error("end of range ({0}) above maximum ({1}): {2}")]
+    AboveMaximum(u32, u32, String),
+    /// The start of a range, its lower end, and the range.
+    #[error("beginning of range ({0}) beyond end of range ({1}): {2}")]
+    Reversed(u32, u32, String),
+}
+
 /// The allowed values of each field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Clock {
@@ -60,17 +95,22 @@ const DAYS: Bounds = Bounds { least: 1, most: 31, names: &[] };
 const MONTH: Bounds = Bounds { least: 1, most: 12, names: &MONTHS };
 const WEEKDAY: Bounds = Bounds { least: 0, most: 6, names: &WEEKDAYS };
 
+/// A name that is not in the time zone database.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unknown time zone {0}")]
+pub struct UnknownZone(String);
+
 /// The time zone with this name; UTC without a name.
-pub fn zone(name: Option<&str>) -> Result<TimeZone, String> {
+pub fn zone(name: Option<&str>) -> Result<TimeZone, UnknownZone> {
     match name {
         None => Ok(TimeZone::UTC),
-        Some(name) => TimeZone::get(name).map_err(|_| format!("unknown time zone {name}")),
+        Some(name) => TimeZone::get(name).map_err(|_| UnknownZone(name.to_owned())),
     }
 }
 
 impl Schedule {
-    /// Parses a schedule. The error tells what is wrong with it.
-    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
+    /// Parses a schedule.
+    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, ScheduleError> {
         let fields = match text {
             "@yearly" | "@annually" => "0 0 1 1 *",
             "@monthly" => "0 0 1 * *",
@@ -81,16 +121,15 @@ impl Schedule {
         };
         if let Some(duration) = fields.strip_prefix("@every ") {
             let nanos =
-                crate::duration::parse(duration).ok_or_else(|| format!("failed to parse duration {text}"))?;
+                crate::duration::parse(duration).ok_or_else(|| ScheduleError::Duration(text.to_owned()))?;
             return Ok(Self::Every(SignedDuration::from_secs((nanos / 1_000_000_000).max(1))));
         }
         if fields.starts_with('@') {
-            return Err(format!("unrecognized descriptor: {text}"));
+            return Err(ScheduleError::Descriptor(text.to_owned()));
         }
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields.as_slice() else {
-            let found = fields.join(" ");
-            return Err(format!("expected exactly 5 fields, found {}: [{found}]", fields.len()));
+            return Err(ScheduleError::FieldCount(fields.iter().map(|&field| field.to_owned()).collect()));
         };
         let clock = Clock {
             minute: field(minute, &MINUTES)?,
@@ -170,11 +209,11 @@ fn midnight(date: Date, zone: &TimeZone) -> Option<Timestamp> {
     Some(date.to_zoned(zone.clone()).ok()?.timestamp())
 }
 
-fn field(text: &str, bounds: &Bounds) -> Result<Field, String> {
+fn field(text: &str, bounds: &Bounds) -> Result<Field, ScheduleError> {
     let mut field = Field { bits: 0, any: false };
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (range, step) = match part.split_once('/') {
-            Some((_, step)) if step.contains('/') => return Err(format!("too many slashes: {part}")),
+            Some((_, step)) if step.contains('/') => return Err(ScheduleError::Slashes(part.to_owned())),
             Some((range, step)) => (range, Some(number(step)?)),
             None => (part, None),
         };
@@ -185,7 +224,7 @@ fn field(text: &str, bounds: &Bounds) -> Result<Field, String> {
         } else {
             let start = named(low, bounds)?;
             match high {
-                Some(high) if high.contains('-') => return Err(format!("too many hyphens: {part}")),
+                Some(high) if high.contains('-') => return Err(ScheduleError::Hyphens(part.to_owned())),
                 Some(high) => (start, named(high, bounds)?),
                 // With a step, an open range extends to the maximum.
                 None => (start, if step.is_some() { bounds.most } else { start }),
@@ -193,17 +232,17 @@ fn field(text: &str, bounds: &Bounds) -> Result<Field, String> {
         };
         let Bounds { least, most, .. } = bounds;
         if start < *least {
-            return Err(format!("beginning of range ({start}) below minimum ({least}): {part}"));
+            return Err(ScheduleError::BelowMinimum(start, *least, part.to_owned()));
         }
         if end > *most {
-            return Err(format!("end of range ({end}) above maximum ({most}): {part}"));
+            return Err(ScheduleError::AboveMaximum(end, *most, part.to_owned()));
         }
         if start > end {
-            return Err(format!("beginning of range ({start}) beyond end of range ({end}): {part}"));
+            return Err(ScheduleError::Reversed(start, end, part.to_owned()));
         }
         let step = step.unwrap_or(1);
         if step == 0 {
-            return Err(format!("step of range should be a positive number: {part}"));
+            return Err(ScheduleError::ZeroStep(part.to_owned()));
         }
         field.any |= all && step == 1;
         let mut at = start;
@@ -215,7 +254,7 @@ fn field(text: &str, bounds: &Bounds) -> Result<Field, String> {
     Ok(field)
 }
 
-fn named(text: &str, bounds: &Bounds) -> Result<u32, String> {
+fn named(text: &str, bounds: &Bounds) -> Result<u32, ScheduleError> {
     let known = bounds.names.iter().position(|name| name.eq_ignore_ascii_case(text));
     match known.and_then(|at| u32::try_from(at).ok()) {
         Some(at) => Ok(at + bounds.least),
@@ -223,8 +262,8 @@ fn named(text: &str, bounds: &Bounds) -> Result<u32, String> {
     }
 }
 
-fn number(text: &str) -> Result<u32, String> {
-    text.parse().map_err(|_| format!("failed to parse int from {text}"))
+fn number(text: &str) -> Result<u32, ScheduleError> {
+    text.parse().map_err(|_| ScheduleError::Number(text.to_owned()))
 }
 
 #[cfg(test)]

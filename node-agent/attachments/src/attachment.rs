@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::definition;
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 use crate::selection::{Selection, mac_text};
 
 /// Relative to the pod's directory, in which plugins run. An absolute path could be too long for a socket.
@@ -42,7 +42,7 @@ impl Attachment {
         let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         let (uid, network) = (pod.uid().unwrap_or_default(), selection.network());
         definition::check_grant(definition, &namespace)?;
-        let mut plugins = definition::plugins(definition).map_err(Error::Config)?;
+        let mut plugins = definition::plugins(definition).map_err(AttachmentError::Config)?;
         let Selection { interface, ips, mac, .. } = selection;
         // The definition's UID tells apart two clusters on one LAN.
         let seed = format!("{}/{namespace}/{name}/{interface}", definition.uid().unwrap_or_default());
@@ -54,7 +54,7 @@ impl Attachment {
             // In the mode passthru, a new address would also be the parent's.
             let shares_mac = plugin["type"] == "ipvlan" || plugin["mode"] == "passthru";
             if shares_mac && !mac.is_empty() {
-                return Err(Error::NotSelectable(
+                return Err(AttachmentError::NotSelectable(
                     "mac: the interface shares the MAC address of its parent interface",
                 ));
             }
@@ -67,7 +67,7 @@ impl Attachment {
         }
         let uses_dhcp = plugins.iter().any(|plugin| plugin["ipam"]["type"] == "dhcp");
         if uses_dhcp && !ips.is_empty() {
-            return Err(Error::NotSelectable(
+            return Err(AttachmentError::NotSelectable(
                 "ips with DHCP: reserve an address for its MAC address on the DHCP server",
             ));
         }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::attachment::addresses;
-use crate::error::{Confinement, Error};
+use crate::error::{AttachmentError, Confinement};
 use crate::host_local::Reservations;
 use crate::monitor::{ConfinementOf, Monitor, report_loss};
 use crate::pod::{DIRECTORY, PodState, remove_directory};
@@ -76,8 +76,8 @@ impl Attachments {
     /// Adds all interfaces to a new sandbox, whose `eth0` has the addresses `primary`.
     ///
     /// # Errors
-    /// A sentence for the pod's event. The sandbox must then be [detached](Self::detach).
-    pub async fn attach(&self, pod: &Pod, netns: &Path, primary: &[IpAddr]) -> Result<(), String> {
+    /// The message is for the pod's event. The sandbox must then be [detached](Self::detach).
+    pub async fn attach(&self, pod: &Pod, netns: &Path, primary: &[IpAddr]) -> Result<(), AttachmentError> {
         let uid = pod.uid().unwrap_or_default();
         let has = |key: &str| pod.annotations().contains_key(key);
         if !has(selection::ANNOTATION) && !has(selection::DEFAULT_NETWORK) && !self.lock().contains_key(&uid)
@@ -92,13 +92,19 @@ impl Attachments {
         if attached.is_err() || state.attachments().is_empty() {
             Box::pin(status::publish(&self.client, pod, None)).await;
         }
-        attached.map_err(|error| error.to_string())
+        attached
     }
 
-    async fn add(&self, state: &mut PodState, pod: &Pod, netns: &Path, has_ipv6: bool) -> Result<(), Error> {
+    async fn add(
+        &self,
+        state: &mut PodState,
+        pod: &Pod,
+        netns: &Path,
+        has_ipv6: bool,
+    ) -> Result<(), AttachmentError> {
         let record = state.resolve(&self.client, pod, (self.confinement)(pod), has_ipv6).await?;
-        let netns =
-            File::open(netns).map_err(|error| Error::Io("open the pod's network namespace", error))?;
+        let netns = File::open(netns)
+            .map_err(|error| AttachmentError::Io("open the pod's network namespace", error))?;
         state.plugins.netns = Some(Arc::new(netns));
         state.attach(record, &self.reservations).await?;
         for one in state.attachments() {

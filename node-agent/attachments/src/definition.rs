@@ -8,7 +8,7 @@ use litek8s_client::Client;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 use crate::selection::{Selection, check_name};
 
 /// Annotation of a NetworkAttachmentDefinition, by the user: the other namespaces whose pods may use it, separated by
@@ -24,9 +24,9 @@ pub(crate) async fn get(client: &Client, selection: &Selection) -> Result<Dynami
     let api = Api::<DynamicObject>::namespaced_with(client.kube(), &selection.namespace, &resource);
     match client.unless_offline(timeout(REQUEST_TIMEOUT, api.get(&selection.name))).await {
         Some(Ok(Ok(definition))) => Ok(definition),
-        Some(Ok(Err(kube::Error::Api(status)))) if status.code == 404 => Err(Error::NoDefinition),
-        Some(Ok(Err(error))) => Err(Error::Unavailable(error.to_string())),
-        Some(Err(_)) | None => Err(Error::Unavailable("no server answers".to_owned())),
+        Some(Ok(Err(kube::Error::Api(status)))) if status.code == 404 => Err(AttachmentError::NoDefinition),
+        Some(Ok(Err(error))) => Err(AttachmentError::Unavailable(error.to_string())),
+        Some(Err(_)) | None => Err(AttachmentError::Unavailable("no server answers".to_owned())),
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn check_grant(definition: &DynamicObject, namespace: &str) -> Result
     if granted.any(|one| one == "*" || one == namespace) {
         return Ok(());
     }
-    Err(Error::NotGranted(namespace.to_owned()))
+    Err(AttachmentError::NotGranted(namespace.to_owned()))
 }
 
 /// The configuration of each plugin: at least one object, each with `type`, `name` and `cniVersion`.

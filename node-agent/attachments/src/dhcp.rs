@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
 use crate::attachment::{Attachment, DHCP_SOCKET, addresses};
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 use crate::plugin::Plugins;
 
 const PLUGIN: &str = "dhcp";
@@ -41,15 +41,18 @@ pub(crate) async fn start(plugins: &Plugins, all: &[Attachment]) -> Result<bool>
         command.arg("-broadcast");
     }
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut child = command.spawn().map_err(|error| Error::Io("start the DHCP client", error))?;
+    let mut child = command.spawn().map_err(|error| AttachmentError::Io("start the DHCP client", error))?;
     let deadline = Instant::now() + START_TIMEOUT;
     while daemon(plugins).await.is_none() {
         if let Ok(Some(status)) = child.try_wait() {
-            return Err(Error::Plugin(PLUGIN.to_owned(), format!("the DHCP daemon exited with {status}")));
+            return Err(AttachmentError::Plugin(
+                PLUGIN.to_owned(),
+                format!("the DHCP daemon exited with {status}"),
+            ));
         }
         if Instant::now() > deadline {
             let _ = child.start_kill();
-            return Err(Error::Timeout(PLUGIN.to_owned(), START_TIMEOUT.as_secs()));
+            return Err(AttachmentError::Timeout(PLUGIN.to_owned(), START_TIMEOUT.as_secs()));
         }
         sleep(START_INTERVAL).await;
     }
@@ -73,10 +76,10 @@ pub(crate) async fn restore(plugins: &Plugins, all: &[Attachment]) -> Result<()>
         let Some(input) = attachment.with_ipam(PLUGIN) else { continue };
         match plugins.add(PLUGIN, attachment, input).await {
             Ok(result) if addresses(&result) == addresses(&attachment.result) => {}
-            Ok(_) => return Err(Error::LeaseEnded(attachment.interface.clone())),
+            Ok(_) => return Err(AttachmentError::LeaseEnded(attachment.interface.clone())),
             Err(error) => {
                 stop(plugins).await;
-                return Err(Error::NoLease(Box::new(error)).of(&attachment.network));
+                return Err(AttachmentError::NoLease(Box::new(error)).of(&attachment.network));
             }
         }
     }
@@ -84,9 +87,9 @@ pub(crate) async fn restore(plugins: &Plugins, all: &[Attachment]) -> Result<()>
 }
 
 /// Whether a plugin that asked for a lease has failed for lack of an answer.
-pub(crate) fn is_unanswered(error: &Error) -> bool {
-    matches!(error, Error::Timeout(..))
-        || matches!(error, Error::Plugin(_, why) if why.contains("no more tries"))
+pub(crate) fn is_unanswered(error: &AttachmentError) -> bool {
+    matches!(error, AttachmentError::Timeout(..))
+        || matches!(error, AttachmentError::Plugin(_, why) if why.contains("no more tries"))
 }
 
 /// Gives a lease back, which needs the interface.

@@ -4,7 +4,7 @@ use std::io;
 
 use litek8s_kernel::KernelError;
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub(crate) type Result<T> = std::result::Result<T, AttachmentError>;
 
 /// What prescribes the way by which a pod's traffic leaves.
 #[derive(Debug, thiserror::Error)]
@@ -17,8 +17,10 @@ pub enum Confinement {
     Vip,
 }
 
+/// Why a pod has not got an interface, or has lost it.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+#[expect(missing_docs, reason = "the message of each variant describes it")]
+pub enum AttachmentError {
     #[error("the annotation k8s.v1.cni.cncf.io/networks is invalid: {0}")]
     Annotation(String),
     #[error("eth0 cannot be replaced: remove the annotation v1.multus-cni.io/default-network")]
@@ -26,7 +28,7 @@ pub(crate) enum Error {
     #[error("{0}, which a second interface would bypass: remove the annotation k8s.v1.cni.cncf.io/networks")]
     Confined(Confinement),
     #[error("NetworkAttachmentDefinition {0}: {1}")]
-    Of(String, Box<Error>),
+    Of(String, Box<AttachmentError>),
     #[error("it does not exist; see `kubectl get net-attach-def -A`")]
     NoDefinition,
     #[error("failed to read it: {0}")]
@@ -51,7 +53,7 @@ pub(crate) enum Error {
     #[error("the CNI plugin {0} did not finish within {1} s, and was killed")]
     Timeout(String, u64),
     #[error("{0}; check that a DHCP server answers on that network")]
-    NoLease(Box<Error>),
+    NoLease(Box<AttachmentError>),
     #[error("the CNI plugins did not create the interface {0}")]
     NotAssigned(String),
     #[error("the interface {0} is gone; its parent interface on the node may have been deleted")]
@@ -66,7 +68,7 @@ pub(crate) enum Error {
     Kernel(#[from] KernelError),
 }
 
-impl Error {
+impl AttachmentError {
     /// Names the definition that the error is about.
     pub(crate) fn of(self, network: &str) -> Self {
         Self::Of(network.to_owned(), Box::new(self))

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde_json::Value;
 
 use crate::attachment::{Attachment, PLUGIN_DATA, addresses};
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 use crate::plugin::Plugins;
 use crate::selection::address;
 
@@ -61,7 +61,7 @@ impl Reservations {
         let input = attachment.input(plugin, &Value::Null);
         let name = input["name"].as_str().unwrap_or_default();
         let directory = plugins.directory.join(PLUGIN_DATA).join(name);
-        let failed = |error| Error::Io("write the files of host-local", error);
+        let failed = |error| AttachmentError::Io("write the files of host-local", error);
         // A further round means that another pod has taken the address meanwhile.
         loop {
             let taken = self.of_others(name, uid, &attachment.interface);
@@ -70,7 +70,10 @@ impl Reservations {
             tokio::fs::remove_dir_all(&directory).await.map_err(failed)?;
             let chosen = addresses(&result?);
             if chosen.iter().any(|one| taken.contains(&one.addr())) {
-                return Err(Error::Plugin(PLUGIN.to_owned(), "it chose another pod's address".to_owned()));
+                return Err(AttachmentError::Plugin(
+                    PLUGIN.to_owned(),
+                    "it chose another pod's address".to_owned(),
+                ));
             }
             attachment.ips = chosen.iter().map(ToString::to_string).collect();
             if self.reserve(uid, attachment) {

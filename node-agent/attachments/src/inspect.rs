@@ -3,15 +3,15 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::DynamicObject;
 
-use crate::error::Error;
+use crate::error::{AttachmentError, Result};
 use crate::{definition, selection};
 
 /// The namespace and name of each definition that a pod selects. A pod without a namespace is in `default`.
 ///
 /// # Errors
 /// Why a node refuses the pod's annotations.
-pub fn selected_networks(pod: &Pod) -> Result<Vec<(String, String)>, String> {
-    let all = selection::of_pod(pod).map_err(|error| error.to_string())?;
+pub fn selected_networks(pod: &Pod) -> Result<Vec<(String, String)>> {
+    let all = selection::of_pod(pod)?;
     Ok(all.into_iter().map(|one| (one.namespace, one.name)).collect())
 }
 
@@ -19,8 +19,8 @@ pub fn selected_networks(pod: &Pod) -> Result<Vec<(String, String)>, String> {
 ///
 /// # Errors
 /// Why a node refuses the definition.
-pub fn plugin_types(definition: &DynamicObject) -> Result<Vec<String>, String> {
-    let plugins = definition::plugins(definition).map_err(|why| Error::Config(why).to_string())?;
+pub fn plugin_types(definition: &DynamicObject) -> Result<Vec<String>> {
+    let plugins = definition::plugins(definition).map_err(AttachmentError::Config)?;
     Ok(definition::types(&plugins))
 }
 

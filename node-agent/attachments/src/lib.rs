@@ -31,5 +31,5 @@ mod tests;
 mod translation;
 
 pub use attachments::{Attachments, cleanup};
-pub use error::Confinement;
+pub use error::{AttachmentError, Confinement};
 pub use inspect::{is_granted, plugin_types, selected_networks};

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{interval, sleep, timeout};
 
 use crate::attachment::Attachment;
-use crate::error::{Confinement, Error};
+use crate::error::{AttachmentError, Confinement};
 use crate::lan::Lan;
 use crate::plugin::Plugins;
 use crate::{dhcp, sandbox, status};
@@ -41,13 +41,13 @@ impl Monitor {
     /// Returns when the pod needs a new sandbox.
     pub(crate) async fn run(self) {
         let cause = tokio::select! {
-            confinement = self.follow_pod() => Error::Confined(confinement),
+            confinement = self.follow_pod() => AttachmentError::Confined(confinement),
             cause = self.follow_links() => cause,
             cause = self.follow_dhcp() => cause,
             never = self.follow_lan() => match never {},
         };
         // The containers get their grace period, but without the interfaces.
-        if matches!(cause, Error::Confined(_)) {
+        if matches!(cause, AttachmentError::Confined(_)) {
             for attachment in &self.attachments {
                 let _ = timeout(RELEASE_TIMEOUT, dhcp::release(&self.plugins, attachment)).await;
             }
@@ -83,14 +83,14 @@ impl Monitor {
         }
     }
 
-    async fn follow_links(&self) -> Error {
+    async fn follow_links(&self) -> AttachmentError {
         let mut links = None;
         loop {
             links = links.or_else(|| sandbox::links(&self.plugins).ok());
             if let Some(links) = &links {
                 match status::observe(links, &self.attachments).await {
                     Ok(value) => status::publish(&self.client, &self.pod(), Some(&value)).await,
-                    Err(Error::Kernel(error)) => {
+                    Err(AttachmentError::Kernel(error)) => {
                         tracing::warn!(%error, retry = true, "failed to read a pod's interfaces, retrying")
                     }
                     Err(cause) => return cause,
@@ -123,11 +123,11 @@ impl Monitor {
         }
     }
 
-    async fn follow_dhcp(&self) -> Error {
+    async fn follow_dhcp(&self) -> AttachmentError {
         loop {
             match dhcp::restore(&self.plugins, &self.attachments).await {
                 Ok(()) => {}
-                Err(cause @ Error::LeaseEnded(_)) => return cause,
+                Err(cause @ AttachmentError::LeaseEnded(_)) => return cause,
                 Err(error) => warn(&self.client, &self.pod(), "FailedRenewLease", error.to_string()),
             }
             sleep(OBSERVE_INTERVAL).await;
@@ -135,7 +135,7 @@ impl Monitor {
     }
 }
 
-pub(crate) fn report_loss(client: &Client, pod: &Pod, cause: &Error) {
+pub(crate) fn report_loss(client: &Client, pod: &Pod, cause: &AttachmentError) {
     warn(client, pod, "LostInterface", format!("Stopping the pod's sandbox: {cause}"));
 }
 

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
 use crate::attachment::Attachment;
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 
 /// In the agent's data directory. It is searched first.
 const OWN_DIRECTORY: &str = "cni-plugins";
@@ -59,7 +59,7 @@ impl Plugins {
         let all: Vec<PathBuf> = own.into_iter().chain(DIRECTORIES.map(PathBuf::from)).collect();
         let searched = all.iter().map(|one| one.display().to_string()).collect::<Vec<_>>().join(":");
         let Some(program) = all.iter().map(|one| one.join(name)).find(|path| path.is_file()) else {
-            return Err(Error::NoPlugin { name: name.to_owned(), searched });
+            return Err(AttachmentError::NoPlugin { name: name.to_owned(), searched });
         };
         let mut command = Command::new(program);
         // The agent's variables may hold its join token.
@@ -71,7 +71,9 @@ impl Plugins {
     pub(crate) async fn add(&self, name: &str, attachment: &Attachment, input: &Value) -> Result<Value> {
         let output = self.call("ADD", ADD_TIMEOUT, name, attachment, input).await?;
         let result = serde_json::from_slice::<Value>(&output).ok().filter(Value::is_object);
-        result.ok_or_else(|| Error::Plugin(name.to_owned(), "its result is not a JSON object".to_owned()))
+        result.ok_or_else(|| {
+            AttachmentError::Plugin(name.to_owned(), "its result is not a JSON object".to_owned())
+        })
     }
 
     pub(crate) async fn delete(&self, name: &str, attachment: &Attachment, input: &Value) -> Result<()> {
@@ -91,8 +93,8 @@ impl Plugins {
         command.env("CNI_NETNS", self.netns_path()).env("CNI_IFNAME", &attachment.interface);
         command.env("CNI_ARGS", &attachment.arguments);
         let finished = tokio::time::timeout(limit, run(command, input.to_string())).await;
-        let finished = finished.map_err(|_| Error::Timeout(name.to_owned(), limit.as_secs()))?;
-        finished.map_err(|error| Error::Plugin(name.to_owned(), error.to_string()))
+        let finished = finished.map_err(|_| AttachmentError::Timeout(name.to_owned(), limit.as_secs()))?;
+        finished.map_err(|error| AttachmentError::Plugin(name.to_owned(), error.to_string()))
     }
 }
 

@@ -10,7 +10,7 @@ use litek8s_daemon::files::private_directory;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::attachment::{Attachment, addresses};
-use crate::error::{Confinement, Error, Result};
+use crate::error::{AttachmentError, Confinement, Result};
 use crate::host_local::Reservations;
 use crate::lan::Lan;
 use crate::plugin::Plugins;
@@ -62,8 +62,8 @@ impl PodState {
                 all.iter_mut().zip(earlier).for_each(|(new, earlier)| new.inherit(earlier));
                 Ok(Record::new(text, all))
             }
-            (Err(Error::Of(_, cause)), Some(saved))
-                if saved.granted && matches!(*cause, Error::Unavailable(_)) =>
+            (Err(AttachmentError::Of(_, cause)), Some(saved))
+                if saved.granted && matches!(*cause, AttachmentError::Unavailable(_)) =>
             {
                 let all = saved.attachments.iter().map(|one| Attachment { index: None, ..one.clone() });
                 Ok(Record::new(text, all.collect()))
@@ -80,7 +80,7 @@ impl PodState {
     pub(crate) async fn attach(&mut self, mut record: Record, reservations: &Reservations) -> Result<()> {
         let plugins = &self.plugins;
         private_directory(&plugins.directory)
-            .map_err(|error| Error::Io("create the pod's directory", error))?;
+            .map_err(|error| AttachmentError::Io("create the pod's directory", error))?;
         for one in &mut record.attachments {
             sandbox::check_node(plugins, one).await.map_err(|error| error.of(&one.network))?;
             reservations.allocate(plugins, &self.uid, one).await.map_err(|error| error.of(&one.network))?;
@@ -160,7 +160,7 @@ pub(crate) async fn remove_directory(path: &Path) -> io::Result<()> {
 async fn fetch(client: &Client, pod: &Pod, confinement: Option<Confinement>) -> Result<Vec<Attachment>> {
     let selections = selection::of_pod(pod)?;
     if let Some(confinement) = confinement.filter(|_| !selections.is_empty()) {
-        return Err(Error::Confined(confinement));
+        return Err(AttachmentError::Confined(confinement));
     }
     let mut all = Vec::new();
     for selection in selections {

@@ -4,7 +4,7 @@ use litek8s_daemon::checkpoint::Checkpoint;
 use serde::{Deserialize, Serialize};
 
 use crate::attachment::Attachment;
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 
 /// The version of the file format.
 const VERSION: u32 = 1;
@@ -27,14 +27,16 @@ impl Record {
 
     pub(crate) fn load(file: &Checkpoint) -> Result<Self> {
         let path = file.path().display();
-        match file.load::<Self>().map_err(|error| Error::Record(error.to_string()))? {
+        match file.load::<Self>().map_err(|error| AttachmentError::Record(error.to_string()))? {
             Some(record) if record.version == VERSION => Ok(record),
-            Some(record) => Err(Error::Record(format!("{path} has the unknown version {}", record.version))),
-            None => Err(Error::Record(format!("{path} is missing"))),
+            Some(record) => {
+                Err(AttachmentError::Record(format!("{path} has the unknown version {}", record.version)))
+            }
+            None => Err(AttachmentError::Record(format!("{path} is missing"))),
         }
     }
 
     pub(crate) fn save(&self, file: &Checkpoint) -> Result<()> {
-        file.save(self).map_err(|error| Error::Io("save the pod's interfaces", error))
+        file.save(self).map_err(|error| AttachmentError::Io("save the pod's interfaces", error))
     }
 }

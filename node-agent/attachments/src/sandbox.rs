@@ -4,7 +4,7 @@ use litek8s_kernel::{KernelError, Links, Netns};
 use serde_json::{Value, json};
 
 use crate::attachment::{Attachment, PLUGIN_DATA};
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 use crate::plugin::Plugins;
 use crate::selection::{address, mac_text};
 use crate::{definition, dhcp};
@@ -20,7 +20,7 @@ pub(crate) async fn check_node(plugins: &Plugins, attachment: &Attachment) -> Re
     let links = Links::open(&Netns::current()?)?;
     match links.get(parent).await {
         Ok(_) => Ok(()),
-        Err(KernelError::NoLink(name)) => Err(Error::NoParent(name)),
+        Err(KernelError::NoLink(name)) => Err(AttachmentError::NoParent(name)),
         Err(error) => Err(error.into()),
     }
 }
@@ -31,7 +31,7 @@ pub(crate) async fn add(plugins: &Plugins, attachment: &mut Attachment) -> Resul
         let input = attachment.input(plugin, &result);
         result = match plugins.add(plugin["type"].as_str().unwrap_or_default(), attachment, &input).await {
             Err(error) if plugin["ipam"]["type"] == "dhcp" && dhcp::is_unanswered(&error) => {
-                return Err(Error::NoLease(Box::new(error)));
+                return Err(AttachmentError::NoLease(Box::new(error)));
             }
             other => other?,
         };
@@ -41,11 +41,11 @@ pub(crate) async fn add(plugins: &Plugins, attachment: &mut Attachment) -> Resul
         (links.get(&attachment.interface).await?, links.addresses(&attachment.interface).await?);
     for wanted in &attachment.ips {
         if present.iter().all(|one| Some(one.addr()) != address(wanted)) {
-            return Err(Error::NotAssigned(format!("the address {wanted}")));
+            return Err(AttachmentError::NotAssigned(format!("the address {wanted}")));
         }
     }
     if !attachment.mac.is_empty() && mac_text(&link.mac.unwrap_or_default()) != attachment.mac {
-        return Err(Error::NotAssigned(format!("the MAC {}", attachment.mac)));
+        return Err(AttachmentError::NotAssigned(format!("the MAC {}", attachment.mac)));
     }
     // Plugins put a default route, such as that of a DHCP server, before the one that leads to Services.
     if links.addresses("eth0").await?.iter().any(|address| address.addr().is_ipv4()) {

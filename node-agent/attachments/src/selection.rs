@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 
 /// Annotation of a Pod, by the user: the networks in which it gets further interfaces, as with Multus.
 pub(crate) const ANNOTATION: &str = "k8s.v1.cni.cncf.io/networks";
@@ -44,7 +44,7 @@ pub(crate) struct Selection {
 
 pub(crate) fn of_pod(pod: &Pod) -> Result<Vec<Selection>> {
     if pod.annotations().contains_key(DEFAULT_NETWORK) {
-        return Err(Error::DefaultNetwork);
+        return Err(AttachmentError::DefaultNetwork);
     }
     parse(text(pod), pod.metadata.namespace.as_deref().unwrap_or("default"))
 }
@@ -56,12 +56,15 @@ pub(crate) fn text(pod: &Pod) -> &str {
 /// `namespace` is the pod's.
 pub(crate) fn parse(text: &str, namespace: &str) -> Result<Vec<Selection>> {
     let mut all: Vec<Selection> = if text.contains(['[', '{', '"']) {
-        serde_json::from_str(text).map_err(|error| Error::Annotation(error.to_string()))?
+        serde_json::from_str(text).map_err(|error| AttachmentError::Annotation(error.to_string()))?
     } else {
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Selection::short).collect()
     };
     if all.len() > MAX_NETWORKS {
-        return Err(Error::Annotation(format!("it has {} networks; the limit is {MAX_NETWORKS}", all.len())));
+        return Err(AttachmentError::Annotation(format!(
+            "it has {} networks; the limit is {MAX_NETWORKS}",
+            all.len()
+        )));
     }
     let mut taken = BTreeSet::from(["lo".to_owned(), "eth0".to_owned()]);
     for (index, one) in all.iter_mut().enumerate() {
@@ -72,9 +75,12 @@ pub(crate) fn parse(text: &str, namespace: &str) -> Result<Vec<Selection>> {
             one.interface = format!("net{}", index + 1);
         }
         one.mac = one.mac.to_ascii_lowercase().replace('-', ":");
-        one.validate().map_err(Error::Annotation)?;
+        one.validate().map_err(AttachmentError::Annotation)?;
         if !taken.insert(one.interface.clone()) {
-            return Err(Error::Annotation(format!("the pod already has an interface {}", one.interface)));
+            return Err(AttachmentError::Annotation(format!(
+                "the pod already has an interface {}",
+                one.interface
+            )));
         }
     }
     Ok(all)

@@ -10,7 +10,7 @@ use litek8s_kernel::{Link, Links};
 use serde_json::{Value, json};
 
 use crate::attachment::Attachment;
-use crate::error::{Error, Result};
+use crate::error::{AttachmentError, Result};
 use crate::selection::{MAX_ADDRESSES, mac_text};
 
 /// Annotation of a Pod, by its node: the interfaces and addresses that it got, as with Multus.
@@ -28,10 +28,10 @@ pub(crate) async fn observe(links: &Links, all: &[Attachment]) -> Result<String>
     }
     for attachment in all {
         let link = present.iter().find(|link| Some(link.index) == attachment.index);
-        let link = link.ok_or_else(|| Error::LinkGone(attachment.interface.clone()))?;
+        let link = link.ok_or_else(|| AttachmentError::LinkGone(attachment.interface.clone()))?;
         // That is how the daemon gives up an address.
         if !link.up && attachment.with_ipam("dhcp").is_some() {
-            return Err(Error::LeaseEnded(attachment.interface.clone()));
+            return Err(AttachmentError::LeaseEnded(attachment.interface.clone()));
         }
         let mut entry = entry(links, &attachment.network, link).await?;
         if attachment.result["dns"].is_object() {

@@ -24,5 +24,5 @@ pub use host::{Host, ThisHost};
 pub use iptables::has_legacy_filter;
 pub use manual::manual_fix;
 pub use nftables::is_own_table;
-pub use rules::{Access, FIXED_PORTS, Port, TRANSLATED};
+pub use rules::{Access, FIXED_PORTS, InvalidPort, Port, TRANSLATED};
 pub use survey::Survey;

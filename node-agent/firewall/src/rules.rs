@@ -46,15 +46,20 @@ pub struct Port {
     pub(crate) protocol: &'static str,
 }
 
-impl FromStr for Port {
-    type Err = String;
+/// A text that is not a port with its protocol.
+#[derive(Debug, thiserror::Error)]
+#[error("write a port with tcp or udp, as in 6443/tcp")]
+pub struct InvalidPort;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Port {
+    type Err = InvalidPort;
+
+    fn from_str(text: &str) -> Result<Self, InvalidPort> {
         let port = text.split_once('/').and_then(|(number, name)| {
             let protocol = ["tcp", "udp"].into_iter().find(|known| known.eq_ignore_ascii_case(name))?;
             Some(Self { number: number.parse().ok()?, protocol })
         });
-        port.ok_or_else(|| "write a port with tcp or udp, as in 6443/tcp".to_owned())
+        port.ok_or(InvalidPort)
     }
 }
 

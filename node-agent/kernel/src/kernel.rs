@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use litek8s_nft::{Change, Table};
 use litek8s_plan::nft::TABLE;
-use litek8s_plan::{AddressKey, Desired, Flow, Mac, NextHop, Observed, Op, Route, Tunnel};
+use litek8s_plan::{AddressKey, Desired, Flow, Mac, NextHop, NoNextHop, Observed, Op, Route, Tunnel};
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 
@@ -116,7 +116,7 @@ impl Kernel {
         addresses: &BTreeSet<IpAddr>,
         mark: u32,
         tables: &BTreeSet<u32>,
-    ) -> Result<BTreeMap<IpAddr, Result<NextHop, String>>, KernelError> {
+    ) -> Result<BTreeMap<IpAddr, Result<NextHop, NoNextHop>>, KernelError> {
         resolve::resolve(&self.rtnl, addresses, mark, tables).await
     }
 

@@ -13,7 +13,7 @@ pub(crate) mod src_valid_mark;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use litek8s_plan::{Mac, NextHop, RouteKey};
+use litek8s_plan::{Mac, NextHop, NoNextHop, RouteKey};
 use rtnetlink::LinkUnspec;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::AddressMessage;
@@ -113,7 +113,7 @@ impl PolicyRouting {
     pub async fn next_hops(
         &self,
         addresses: &BTreeSet<IpAddr>,
-    ) -> Result<BTreeMap<IpAddr, Result<NextHop, String>>, KernelError> {
+    ) -> Result<BTreeMap<IpAddr, Result<NextHop, NoNextHop>>, KernelError> {
         crate::resolve::resolve(&self.rtnl, addresses, 0, &BTreeSet::new()).await
     }
 

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use litek8s_plan::NextHop;
+use litek8s_plan::{NextHop, NoNextHop};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -27,7 +27,7 @@ pub(crate) async fn resolve(
     addresses: &BTreeSet<IpAddr>,
     mark: u32,
     tables: &BTreeSet<u32>,
-) -> Result<BTreeMap<IpAddr, Result<NextHop, String>>, KernelError> {
+) -> Result<BTreeMap<IpAddr, Result<NextHop, NoNextHop>>, KernelError> {
     let mut ways = BTreeMap::new();
     if addresses.is_empty() {
         return Ok(ways);
@@ -45,7 +45,7 @@ async fn one(
     mark: u32,
     tables: &BTreeSet<u32>,
     names: &Names,
-) -> Result<Result<NextHop, String>, KernelError> {
+) -> Result<Result<NextHop, NoNextHop>, KernelError> {
     let ask = async |flags: RouteFlags| {
         let message = RouteNetlinkMessage::GetRoute(question(pod, mark, flags));
         match rtnl.ask(message, || format!("ip route get {pod} mark {mark:#x}")).await {
@@ -53,7 +53,7 @@ async fn one(
             Ok(_) => Err(KernelError::Malformed("a route")),
             // The route's type determines the error: "Network is unreachable" (no route), "No route to host"
             // (unreachable), "Permission denied" (prohibit) or "Invalid argument" (blackhole).
-            Err(KernelError::Refused { source, .. }) => Ok(Err(source.to_string())),
+            Err(KernelError::Refused { source, .. }) => Ok(Err(NoNextHop::NoRoute(source.to_string()))),
             Err(error) => Err(error),
         }
     };
@@ -86,7 +86,7 @@ fn judge(
     found: &RouteMessage,
     tables: &BTreeSet<u32>,
     names: &Names,
-) -> Result<NextHop, String> {
+) -> Result<NextHop, NoNextHop> {
     let mut table = u32::from(way.header.table);
     let (mut gateway, mut source, mut interface) = (None, None, None);
     for attribute in &way.attributes {
@@ -99,19 +99,19 @@ fn judge(
         }
     }
     if way.header.kind == RouteType::Local {
-        return Err("its address is the node's own address: a gateway pod cannot use hostNetwork".to_owned());
+        return Err(NoNextHop::OwnAddress);
     }
     if way.header.kind != RouteType::Unicast {
-        return Err(format!("the node's route to it is of kind {:?}", way.header.kind));
+        return Err(NoNextHop::RouteKind(format!("{:?}", way.header.kind)));
     }
     if tables.contains(&table) {
-        return Err(format!("the route to it goes through litek8s's own route table {table}"));
+        return Err(NoNextHop::OwnTable(table));
     }
     if found.header.destination_prefix_length == 0 {
-        return Err("only the default route leads to it".to_owned());
+        return Err(NoNextHop::OnlyDefaultRoute);
     }
     let (Some(interface), Some(source)) = (interface, source) else {
-        return Err("the node has no interface or no address to reach it from".to_owned());
+        return Err(NoNextHop::NoSource);
     };
     Ok(NextHop { gateway: gateway.unwrap_or(pod), interface, source })
 }

@@ -43,7 +43,7 @@ use ranking::{Candidate, victim};
 use reports::Reports;
 pub(crate) use reserve::remove_reserve;
 pub(crate) use thresholds::Signal;
-pub use thresholds::Thresholds;
+pub use thresholds::{ThresholdError, Thresholds};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// While the guard of a short disk is at work.

@@ -61,10 +61,10 @@ mod stats;
 pub mod streams;
 
 pub use cluster_dns::ClusterDns;
-pub use eviction::Thresholds;
+pub use eviction::{ThresholdError, Thresholds};
 pub use kubelet::{Config, Kubelet, cleanup};
 pub use litek8s_runtime::fd_store;
 pub use litek8s_runtime::main_process::is_main_process;
-pub use network::PodNetwork;
+pub use network::{NetworkError, PodNetwork};
 pub use options::{Options, RuntimeOption};
 pub use shutdown::{SHUTDOWN_TIMEOUT, stop_pods};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_client::Client;
 use litek8s_daemon::backoff::retry;
-use litek8s_plugins::{Handler, Plugin};
+use litek8s_plugins::{Handler, Plugin, RegisterError};
 
 use crate::root::Root;
 
@@ -59,7 +59,7 @@ struct ByKind {
 impl Handler for ByKind {
     type Registration = Option<Box<dyn Send>>;
 
-    async fn register(&self, plugin: Plugin) -> Result<Self::Registration, String> {
+    async fn register(&self, plugin: Plugin) -> Result<Self::Registration, RegisterError> {
         if plugin.kind == "DevicePlugin" {
             self.devices.register(plugin).await?;
             Ok(None)

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::{AllowedIp, Family, Gateway, NextHop, Observed, PeerKey, Tunnel, merged};
+use crate::{AllowedIp, Family, Gateway, NextHop, NoNextHop, Observed, PeerKey, Tunnel, merged};
 
 /// The dummy interface that kube-proxy in IPVS mode gives the addresses of all Services, VIPs included. It belongs to
 /// no network and answers no neighbour.
@@ -32,7 +32,7 @@ pub struct Facts {
     pub api_servers: BTreeSet<IpAddr>,
     /// The kernel's current next hop for each gateway pod, or the reason why there is none.
     #[serde(skip)]
-    pub hops: BTreeMap<IpAddr, Result<NextHop, String>>,
+    pub hops: BTreeMap<IpAddr, Result<NextHop, NoNextHop>>,
     /// The hardware addresses of gateway pods on this node, by their addresses.
     #[serde(skip)]
     pub hardware: BTreeMap<IpAddr, Mac>,

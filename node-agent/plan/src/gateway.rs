@@ -43,6 +43,32 @@ pub struct NextHop {
     pub source: IpAddr,
 }
 
+/// Why an address has no [`NextHop`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoNextHop {
+    /// The kernel finds no route, and gives this error.
+    #[error("{0}")]
+    NoRoute(String),
+    /// The route is of this kind, and not unicast.
+    #[error("the node's route to it is of kind {0}")]
+    RouteKind(String),
+    /// The route is in this table of a gateway.
+    #[error("the route to it goes through litek8s's own route table {0}")]
+    OwnTable(u32),
+    /// The address is one of the node's.
+    #[error("its address is the node's own address: a gateway pod cannot use hostNetwork")]
+    OwnAddress,
+    /// A default route does not count, because its router could send the packets anywhere.
+    #[error("only the default route leads to it")]
+    OnlyDefaultRoute,
+    /// The route lacks an interface or a source address.
+    #[error("the node has no interface or no address to reach it from")]
+    NoSource,
+    /// The pod is on this node, which does not answer.
+    #[error("its node {0} is unreachable")]
+    NodeUnreachable(String),
+}
+
 /// A mark within `mask` that none of our rules uses. A route lookup with it is not affected by our rules.
 pub fn free_mark(mask: u32, taken: &BTreeSet<u32>) -> u32 {
     // Enumerates the values within the mask in ascending order; a free one is found early.

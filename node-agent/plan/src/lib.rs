@@ -32,12 +32,12 @@ pub use diff::{diff, parting, recheck};
 pub use facts::{Contest, Facts, IPVS_INTERFACE, Interface, Mac, Vip};
 pub use family::Family;
 pub use filters::{Filters, PORTS_TABLE, VipPorts};
-pub use gateway::{Gateway, GatewayPod, NextHop, free_mark};
+pub use gateway::{Gateway, GatewayPod, NextHop, NoNextHop, free_mark};
 pub use networks::{MarkNetworks, VipNetworks, merged, normalise, subtract};
 pub use observed::{ForeignRule, Observed};
 pub use op::{Flow, Op};
 pub use overlap::{Overlap, overlaps};
-pub use tunnel::{AllowedIp, Peer, PeerKey, Tunnel};
+pub use tunnel::{AllowedIp, InvalidKey, Peer, PeerKey, Tunnel};
 
 /// The routing protocol number (`rtm_protocol`) of every route and rule that the agent owns.
 pub const PROTOCOL: u8 = 110;

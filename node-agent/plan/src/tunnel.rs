@@ -66,19 +66,24 @@ impl fmt::Display for PeerKey {
     }
 }
 
-impl FromStr for PeerKey {
-    type Err = String;
+/// A text that is not a WireGuard key.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is not a WireGuard key: expected 32 bytes in base64")]
+pub struct InvalidKey(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for PeerKey {
+    type Err = InvalidKey;
+
+    fn from_str(text: &str) -> Result<Self, InvalidKey> {
         let bytes = STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-        bytes.map(Self).ok_or_else(|| format!("{text} is not a WireGuard key: expected 32 bytes in base64"))
+        bytes.map(Self).ok_or_else(|| InvalidKey(text.to_owned()))
     }
 }
 
 impl TryFrom<String> for PeerKey {
-    type Error = String;
+    type Error = InvalidKey;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidKey> {
         text.parse()
     }
 }

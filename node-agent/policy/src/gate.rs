@@ -42,6 +42,29 @@ pub(crate) struct Applied {
     pub(crate) sites: Arc<DropSites>,
 }
 
+/// Why a pod may not start yet. The message is for the pod's status.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum GateError {
+    /// The API did not return the Pod with this namespace and name.
+    #[error("failed to read the Pod {0}: {1}")]
+    Pod(String, String),
+    /// The node has rules neither from a server nor from its checkpoint.
+    #[error(
+        "the pod has to wait for its network policies: the node has no saved copy, and has not received them \
+         from a server. Check in the agent's log that the agent can reach a server"
+    )]
+    NotListed,
+    /// The pod's rules were not in the kernel in time.
+    #[error(
+        "the node does not have the pod's network policies yet: is the policy controller running? See also \
+         the agent's log"
+    )]
+    NoRules,
+    /// The connections that an earlier pod had at these addresses are still tracked.
+    #[error("failed to delete the connections of an earlier pod: {0}")]
+    Conntrack(String),
+}
+
 /// The pod network's end of the [`Enforcer`](crate::Enforcer). Clones share it.
 #[derive(Debug, Clone)]
 pub struct Gate(Option<Arc<Shared>>);
@@ -85,10 +108,15 @@ impl Gate {
     ///
     /// # Errors
     /// When the API does not answer, so that it is unknown whether the pod needs rules.
-    pub async fn find(&self, namespace: &str, name: &str, uid: Option<&str>) -> Result<Option<Pod>, String> {
+    pub async fn find(
+        &self,
+        namespace: &str,
+        name: &str,
+        uid: Option<&str>,
+    ) -> Result<Option<Pod>, GateError> {
         let Some(shared) = &self.0 else { return Ok(None) };
         let api = Api::<Pod>::namespaced(shared.client.kube(), namespace);
-        let failed = |error: String| format!("failed to read the Pod {namespace}/{name}: {error}");
+        let failed = |error: String| GateError::Pod(format!("{namespace}/{name}"), error);
         match timeout(RULES_TIMEOUT, api.get(name)).await.map_err(|elapsed| failed(elapsed.to_string()))? {
             Ok(pod) => Ok(Some(pod).filter(|pod| uid.is_none() || pod.metadata.uid.as_deref() == uid)),
             Err(kube::Error::Api(status)) if [403, 404].contains(&status.code) => Ok(None),
@@ -100,7 +128,7 @@ impl Gate {
     ///
     /// # Errors
     /// When its rules are not in the kernel in time; the text is for the pod's status.
-    pub async fn admit(&self, pod: Option<&Pod>, addresses: &[IpAddr]) -> Result<(), String> {
+    pub async fn admit(&self, pod: Option<&Pod>, addresses: &[IpAddr]) -> Result<(), GateError> {
         let Some(shared) = &self.0 else { return Ok(()) };
         let rules = shared.wait_for_rules(pod, addresses).await?;
         let Some((pod, uid)) = pod.and_then(|pod| Some((pod, pod.metadata.uid.as_deref()?))) else {
@@ -113,9 +141,7 @@ impl Gate {
         let forgotten = spawn_blocking(move || owner.conntrack.forget(&Netns::current()?, &inherited));
         shared.wait_for_peers(pod, uid, addresses).await;
         let forgotten = forgotten.await.map_err(anyhow::Error::from).and_then(|forgotten| Ok(forgotten?));
-        forgotten
-            .map(drop)
-            .map_err(|error| format!("failed to delete the connections of an earlier pod: {error}"))
+        forgotten.map(drop).map_err(|error| GateError::Conntrack(error.to_string()))
     }
 }
 
@@ -124,7 +150,7 @@ impl Shared {
         &self,
         pod: Option<&Pod>,
         addresses: &[IpAddr],
-    ) -> Result<Arc<NodeRules>, String> {
+    ) -> Result<Arc<NodeRules>, GateError> {
         let mut applied = self.applied.clone();
         let listed = async { drop(applied.wait_for(|applied| applied.is_listed).await) };
         let _ = timeout_at(self.list_deadline, self.client.unless_offline(listed)).await;
@@ -139,15 +165,7 @@ impl Shared {
         };
         let loaded = timeout(RULES_TIMEOUT, applied.wait_for(is_loaded)).await;
         loaded.ok().and_then(|loaded| loaded.ok()?.rules.clone()).ok_or_else(|| {
-            if !self.applied.borrow().is_listed {
-                return "the pod has to wait for its network policies: the node has no saved copy, and has \
-                     not received them from a server. Check in the agent's log that the agent can reach a \
-                     server"
-                    .to_owned();
-            }
-            "the node does not have the pod's network policies yet: is the policy controller running? See \
-             also the agent's log"
-                .to_owned()
+            if self.applied.borrow().is_listed { GateError::NoRules } else { GateError::NotListed }
         })
     }
 

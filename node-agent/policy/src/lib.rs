@@ -32,7 +32,7 @@ mod run;
 mod fixtures;
 
 pub use attachment::Attachment;
-pub use gate::Gate;
+pub use gate::{Gate, GateError};
 pub use lookups::Lookups;
 pub use options::PolicyOptions;
 pub use run::{Config, Enforcer};

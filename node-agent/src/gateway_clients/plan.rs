@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use ipnet::IpNet;
 use litek8s_dns::{Clients, Forwarding};
 use litek8s_plan::mesh::pod_side;
-use litek8s_plan::{Family, Mac, NextHop, merged};
+use litek8s_plan::{Family, Mac, NextHop, NoNextHop, merged};
 use litek8s_protocol::reachability::Reachability;
 
 use super::local::{Attachments, Local};
@@ -39,7 +39,7 @@ pub(super) struct Host {
 #[derive(Default)]
 pub(super) struct Observed {
     /// To the gateway pods of this node.
-    pub(super) hops: BTreeMap<IpAddr, Result<NextHop, String>>,
+    pub(super) hops: BTreeMap<IpAddr, Result<NextHop, NoNextHop>>,
     /// Of those next hops that have answered.
     pub(super) hardware: BTreeMap<IpAddr, Mac>,
     pub(super) has_cilium: bool,
@@ -181,7 +181,7 @@ impl<'a> Plan<'a> {
         for (node, address) in pods {
             let why = match (self.observed.hops.get(address), self.tunnel_to(node)) {
                 (Some(Ok(hop)), _) => return Exit::Pod(hop.clone()),
-                (Some(Err(why)), _) => why.clone(),
+                (Some(Err(why)), _) => why.to_string(),
                 (None, _) if reachability.is_unreachable(node) => format!("its node {node} is unreachable"),
                 (None, Some((local, remote))) => return Exit::Node(local, remote),
                 (None, None) => format!("its node {node} has no address of this node's families"),

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use kube::ResourceExt;
 use litek8s_crds::{GatewayOnNode, VipGateway, VipGatewaySpec, VipRoute};
 use litek8s_plan::mesh::DEVICE;
-use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, Observed, Op, Plan, Route, free_mark};
+use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, NoNextHop, Observed, Op, Plan, Route, free_mark};
 use litek8s_protocol::reachability::{PeerState, Reachability};
 
 use crate::client_gateways::Reports;
@@ -118,7 +118,7 @@ pub(crate) fn over_mesh(facts: &Facts, plan: &Plan) -> BTreeMap<IpNet, IpAddr> {
 }
 
 /// The next hop to each gateway pod, or the reason why there is none.
-pub(crate) type Ways = BTreeMap<IpAddr, Result<NextHop, String>>;
+pub(crate) type Ways = BTreeMap<IpAddr, Result<NextHop, NoNextHop>>;
 
 /// Takes the next hops away from the pods on unreachable nodes. A gateway that has no other pod is closed.
 pub(crate) fn avoid_unreachable(hops: &mut Ways, nodes: &BTreeMap<IpAddr, String>, view: &Reachability) {
@@ -127,7 +127,7 @@ pub(crate) fn avoid_unreachable(hops: &mut Ways, nodes: &BTreeMap<IpAddr, String
         // A neighbour that is too busy to run WireGuard still forwards on the LAN.
         let is_on_lan = view.peer(node).is_some_and(|peer| peer.on_link && peer.state != PeerState::Absent);
         if !(is_on_lan && hop.as_ref().is_ok_and(|hop| hop.interface != DEVICE)) {
-            *hop = Err(format!("its node {node} is unreachable"));
+            *hop = Err(NoNextHop::NodeUnreachable(node.clone()));
         }
     }
 }
@@ -162,7 +162,9 @@ pub(crate) fn question(facts: &Facts, observed: &Observed) -> Question {
 /// A log text for the next hops that changed, if any. It names the first few.
 pub(crate) fn news(before: &Ways, now: &Ways) -> Option<String> {
     let mut news = now.iter().filter(|(pod, way)| before.get(*pod) != Some(*way));
-    let first: Ways = news.by_ref().take(MOST_NAMED).map(|(pod, way)| (*pod, way.clone())).collect();
+    let first =
+        news.by_ref().take(MOST_NAMED).map(|(pod, way)| (pod, way.as_ref().map_err(ToString::to_string)));
+    let first: BTreeMap<_, _> = first.collect();
     let more = match news.count() {
         0 => String::new(),
         more => format!(" and {more} more"),

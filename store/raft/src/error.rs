@@ -84,3 +84,20 @@ pub enum ReadError {
     #[error("no leader: {0}")]
     NoLeader(String),
 }
+
+/// Why no snapshot was exported.
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    /// This server could not confirm that it has all acknowledged writes.
+    #[error("{0}")]
+    Read(ReadError),
+    /// The snapshot could not be requested.
+    #[error("{0}")]
+    Write(ProposeError),
+    /// Writing the snapshot took too long.
+    #[error("no snapshot in time")]
+    Timeout,
+    /// The written snapshot could not be opened.
+    #[error("the snapshot cannot be read: {0}")]
+    Open(std::io::Error),
+}

@@ -39,7 +39,7 @@ mod types;
 mod uptime;
 
 pub use config::{Clock, Config, Flushing, MonotonicClock, Timers};
-pub use error::{OpenError, ProposeError, ReadError};
+pub use error::{ExportError, OpenError, ProposeError, ReadError};
 pub use log::{LogError, release_reserve_file, release_reserved_space};
 pub use peer::{Peer, Start, Transport, leads_home};
 pub use recover::Remains;

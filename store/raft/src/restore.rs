@@ -10,7 +10,7 @@ use litek8s_store::{Command, Entry, Limits, Revision, View};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, MonotonicClock};
-use crate::error::OpenError;
+use crate::error::{ExportError, OpenError, ProposeError};
 use crate::identity::{FIRST, Identity};
 use crate::log::{Ballot, Log, Position, durably};
 use crate::peer::Peer;
@@ -45,13 +45,13 @@ impl Summary {
 impl Replica {
     /// Returns a snapshot of everything that was acknowledged before this call, read from the disk as the caller reads
     /// it.
-    ///
-    /// # Errors
-    /// A description of why no snapshot could be written.
-    pub async fn export(&self) -> Result<Box<dyn Read + Send>, String> {
-        self.read_barrier().await.map_err(|error| error.to_string())?;
-        timeout(WRITING, self.write_snapshot()).await.map_err(|_| "no snapshot in time".to_owned())??;
-        self.snapshots().open_current().map_err(|error| format!("the snapshot cannot be read: {error}"))
+    pub async fn export(&self) -> Result<Box<dyn Read + Send>, ExportError> {
+        self.read_barrier().await.map_err(ExportError::Read)?;
+        timeout(WRITING, self.write_snapshot())
+            .await
+            .map_err(|_| ExportError::Timeout)?
+            .map_err(ExportError::Write)?;
+        self.snapshots().open_current().map_err(ExportError::Open)
     }
 
     /// The bytes of the newest snapshot of the store.
@@ -60,11 +60,11 @@ impl Replica {
     }
 
     /// Waits until there is a snapshot of everything that this server has applied now.
-    pub(crate) async fn write_snapshot(&self) -> Result<(), String> {
+    pub(crate) async fn write_snapshot(&self) -> Result<(), ProposeError> {
         let wanted = self.status().applied;
         while self.status().snapshot < wanted {
             // The request is repeated because openraft ignores it while an older snapshot is being written.
-            self.snapshot().await.map_err(|error| error.to_string())?;
+            self.snapshot().await?;
             // Waiting for a change of the metrics would spin, because the request itself causes one.
             sleep(POLL).await;
         }

@@ -64,8 +64,9 @@ impl Settings {
 
 pub(crate) fn schedule(spec: &BackupConfigSpec, now: Timestamp) -> Result<(Schedule, TimeZone), Cause> {
     let invalid = |field: &str, why: &str| Cause::new(Reason::InvalidConfig, format!("spec.{field}: {why}"));
-    let zone = cron::zone(spec.time_zone.as_deref()).map_err(|why| invalid("timeZone", &why))?;
-    let schedule = Schedule::parse(&spec.schedule, zone.clone()).map_err(|why| invalid("schedule", &why))?;
+    let zone = cron::zone(spec.time_zone.as_deref()).map_err(|why| invalid("timeZone", &why.to_string()))?;
+    let schedule =
+        Schedule::parse(&spec.schedule, zone.clone()).map_err(|why| invalid("schedule", &why.to_string()))?;
     schedule
         .next(now)
         .ok_or_else(|| invalid("schedule", "the schedule does not match any time in the next five years"))?;

@@ -1,31 +1,37 @@
 //! Passes an agent's heartbeat from a follower to the leader, unread.
 
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 use super::Peers;
 use super::message::{self, Call};
 
-/// Takes the path of a heartbeat. Returns whether it also renews the node's Lease, or why it is refused.
-pub type HeartbeatHandler = Arc<dyn Fn(String) -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
+/// Why the leader does not take a heartbeat.
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+#[error("{0}")]
+pub struct HeartbeatRefusal(pub String);
 
-/// Why the leader has not taken a heartbeat.
+/// Why a forwarded heartbeat is not confirmed.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
-    /// There is no link to it, or the link failed.
+    /// There is no link to the leader, or it has ended.
     #[error("the leader is not reached: {0}")]
-    Unreachable(io::Error),
-    /// It has no [`HeartbeatHandler`].
+    Unreachable(std::io::Error),
+    /// The leader has no [`HeartbeatHandler`].
     #[error("the leader does not support heartbeats")]
     Unsupported,
-    /// Its handler gave this reason.
-    #[error("{0}")]
-    Refused(String),
+    /// The leader's handler has refused it.
+    #[error(transparent)]
+    Refused(#[from] HeartbeatRefusal),
 }
+
+/// Takes the path of a heartbeat. Returns whether it also renews the node's Lease, or why it is refused.
+pub type HeartbeatHandler =
+    Arc<dyn Fn(String) -> BoxFuture<'static, Result<bool, HeartbeatRefusal>> + Send + Sync>;
 
 impl Peers {
     /// Sets who answers [`Self::forward_heartbeat`] at this member, once.
@@ -41,8 +47,9 @@ impl Peers {
             answer.await
         };
         let answer = answer.await.map_err(ForwardError::Unreachable)?;
-        let answer: Result<bool, String> = message::decode(&answer).ok_or(ForwardError::Unsupported)?;
-        answer.map_err(ForwardError::Refused)
+        let answer: Result<bool, HeartbeatRefusal> =
+            message::decode(&answer).ok_or(ForwardError::Unsupported)?;
+        Ok(answer?)
     }
 
     pub(super) fn answer_heartbeat(&self, path: String) -> BoxFuture<'static, Bytes> {

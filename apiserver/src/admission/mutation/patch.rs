@@ -58,7 +58,8 @@ impl Scene<'_> {
         object: &Value,
     ) -> Result<Value, String> {
         let given = evaluate(self.bindings(object), rules.variables.clone(), rules.depth, |scope| {
-            run(&mutation.program, &mutation.text, scope).and_then(|value| to_json(&value))
+            run(&mutation.program, &mutation.text, scope)
+                .and_then(|value| to_json(&value).map_err(|error| error.to_string()))
         });
         let given = given.unwrap_or_else(|| Err("the expression cannot be evaluated".to_owned()))?;
         let mut changed = match mutation.returns {

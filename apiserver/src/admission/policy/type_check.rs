@@ -46,7 +46,7 @@ fn warnings(catalog: &dyn Catalog, spec: &Value) -> Vec<Value> {
 fn confused(kind: &Arc<dyn ServedResource>, text: &str, head: &Head) -> Option<String> {
     let schema = kind.resource().schema.get();
     let names = NAMES_AND_PARAMS.map(|name| (name, matches!(name, "object" | "oldObject").then_some(schema)));
-    Program::confused(text, &names, &head.variables).err()
+    Program::confused(text, &names, &head.variables).err().map(|error| error.to_string())
 }
 
 /// The kinds that the policy matches by name, without wildcards.

@@ -159,7 +159,7 @@ fn home_network(text: &str) -> Result<Ipv4Net, &'static str> {
 fn node_name(text: &str) -> Result<(String, String), String> {
     let (member, name) =
         text.split_once('=').filter(|(_, name)| !name.is_empty()).ok_or("not MEMBER=NAME")?;
-    Ok((member.parse::<Member>()?.to_string(), name.to_owned()))
+    Ok((member.parse::<Member>().map_err(|error| error.to_string())?.to_string(), name.to_owned()))
 }
 
 #[cfg(test)]

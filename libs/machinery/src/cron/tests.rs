@@ -125,7 +125,7 @@ fn what_is_wrong_is_said() {
         ("@every soon", "failed to parse duration @every soon"),
     ];
     for (text, wanted) in cases {
-        assert_eq!(Schedule::parse(text, TimeZone::UTC).unwrap_err(), wanted, "{text}");
+        assert_eq!(Schedule::parse(text, TimeZone::UTC).unwrap_err().to_string(), wanted, "{text}");
     }
     assert!(zone(Some("Mars/Olympus")).is_err() && zone(None).is_ok());
 }

@@ -39,6 +39,20 @@ struct NodePaths {
     paths: Option<Vec<String>>,
 }
 
+/// Why a node gets no volume of a class.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FolderError {
+    /// The ConfigMap is invalid.
+    #[error("{0}")]
+    Config(String),
+    /// The ConfigMap lacks this folder for this node.
+    #[error("the ConfigMap {NAME} does not list {} for the node {}", .0.as_deref().unwrap_or("a folder"), .1)]
+    NotListed(Option<String>, String),
+    /// This folder is not an absolute path.
+    #[error("the directory {0:?} must be an absolute path without ..")]
+    NotAbsolute(String),
+}
+
 impl Config {
     /// Reads it. If it is invalid, [`Config::error`] says so.
     pub fn new(map: ConfigMap) -> Self {
@@ -64,17 +78,14 @@ impl Config {
     }
 
     /// The folders that a class with the parameter `node_path` may use on a node whose own folder is `default`; never none.
-    ///
-    /// # Errors
-    /// Why the node gets no volume of the class.
     pub fn folders<'a>(
         &'a self,
         class: &str,
         node_path: Option<&'a str>,
         node: &str,
         default: &'a str,
-    ) -> Result<Vec<&'a str>, String> {
-        self.error.clone().map_or(Ok(()), Err)?;
+    ) -> Result<Vec<&'a str>, FolderError> {
+        self.error.clone().map(FolderError::Config).map_or(Ok(()), Err)?;
         let file = self.file.storage_class_configs.get(class).unwrap_or(&self.file);
         let map = file.node_path_map.as_deref().unwrap_or_default();
         let folders: Vec<&str> = if map.is_empty() {
@@ -91,11 +102,10 @@ impl Config {
                 .collect()
         };
         if folders.is_empty() {
-            let wanted = node_path.unwrap_or("a folder");
-            return Err(format!("the ConfigMap {NAME} does not list {wanted} for the node {node}"));
+            return Err(FolderError::NotListed(node_path.map(str::to_owned), node.to_owned()));
         }
         match folders.iter().find(|folder| !is_absolute(folder)) {
-            Some(folder) => Err(format!("the directory {folder:?} must be an absolute path without ..")),
+            Some(folder) => Err(FolderError::NotAbsolute((*folder).to_owned())),
             None => Ok(folders),
         }
     }

@@ -374,7 +374,7 @@ async fn the_way_to_a_pod_is_the_kernels_own_without_defaults_and_our_tables() {
     let found = place.kernel.resolve(&addresses, 1, &tables).await.unwrap();
     let text = |pod: &str| match &found[&pod.parse::<IpAddr>().unwrap()] {
         Ok(way) => format!("via {} dev {} src {}", way.gateway, way.interface, way.source),
-        Err(why) => why.clone(),
+        Err(why) => why.to_string(),
     };
     assert_eq!(text("10.42.0.9"), "via 10.42.0.9 dev cni0 src 10.42.0.1");
     assert_eq!(text("10.42.1.5"), "via 192.0.2.3 dev eth0 src 192.0.2.1");
@@ -390,7 +390,7 @@ async fn the_way_to_a_pod_is_the_kernels_own_without_defaults_and_our_tables() {
     assert_eq!(text("198.18.0.1"), "only the default route leads to it");
     let ours = place.kernel.resolve(&addresses, 0, &tables).await.unwrap();
     let why = ours[&"10.42.3.5".parse::<IpAddr>().unwrap()].clone().unwrap_err();
-    assert_eq!(why, "the route to it goes through litek8s's own route table 200");
+    assert_eq!(why.to_string(), "the route to it goes through litek8s's own route table 200");
 }
 
 #[tokio::test]
@@ -406,7 +406,7 @@ async fn the_way_to_a_pod_of_ipv6_is_the_kernels_own_without_defaults() {
     let found = place.kernel.resolve(&addresses, 1, &BTreeSet::from([200])).await.unwrap();
     let text = |pod: &str| match &found[&pod.parse::<IpAddr>().unwrap()] {
         Ok(way) => format!("via {} dev {} src {}", way.gateway, way.interface, way.source),
-        Err(why) => why.clone(),
+        Err(why) => why.to_string(),
     };
     assert_eq!(text("fd42::9"), "via fd42::9 dev cni0 src fd42::1");
     assert_eq!(text("fd42:0:0:1::5"), "via fd00:192::3 dev eth0 src fd00:192::1");

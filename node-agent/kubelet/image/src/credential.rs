@@ -48,7 +48,7 @@ pub(crate) struct LoginFields {
 
 impl LoginFields {
     /// `None` if the entry is empty, as `docker login` leaves it when a credential helper has the password.
-    pub(crate) fn login(&self) -> Result<Option<Login>, &'static str> {
+    pub(crate) fn login(&self) -> Result<Option<Login>, DockerConfigError> {
         let given = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
         if let Some(token) = given(&self.identity_token) {
             return Ok(Some(Login::IdentityToken(token)));
@@ -57,7 +57,7 @@ impl LoginFields {
             let auth: String = auth.chars().filter(|c| *c != '=' && !c.is_whitespace()).collect();
             let text = STANDARD_NO_PAD.decode(auth).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             let pair = text.as_deref().and_then(|text| text.split_once(':'));
-            let (username, password) = pair.ok_or("`auth` must be USERNAME:PASSWORD in base64")?;
+            let (username, password) = pair.ok_or(DockerConfigError::Auth)?;
             return Ok(Some(Login::Password { username: username.into(), password: password.into() }));
         }
         let password = self.password.clone().unwrap_or_default();
@@ -65,19 +65,34 @@ impl LoginFields {
     }
 }
 
+/// What is wrong with Docker's `config.json`. It never quotes the file.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DockerConfigError {
+    /// It is not JSON of the expected form.
+    #[error(r#"it must be JSON of the form {{"auths": {{"REGISTRY": {{"auth": "..."}}}}}}"#)]
+    Form,
+    /// The field `auth` of an entry is invalid.
+    #[error("`auth` must be USERNAME:PASSWORD in base64")]
+    Auth,
+}
+
 impl Credential {
     /// Reads Docker's `config.json`, or the older `.dockercfg`, which is its `auths` alone.
     ///
     /// `source` names the file in messages. Whoever shows a credential with the same `uid` later may use the images that
-    /// were pulled with these, even if the password has changed. An error never quotes the file.
-    pub fn parse_docker_config(json: &[u8], source: &str, uid: Option<&str>) -> Result<Vec<Self>, String> {
+    /// were pulled with these, even if the password has changed.
+    pub fn parse_docker_config(
+        json: &[u8],
+        source: &str,
+        uid: Option<&str>,
+    ) -> Result<Vec<Self>, DockerConfigError> {
         #[derive(Deserialize)]
         struct Config {
             auths: Option<BTreeMap<String, LoginFields>>,
         }
         let auths = crate::json::from_slice::<Config>(json)
             .and_then(|config| config.auths.map_or_else(|| crate::json::from_slice(json), Ok))
-            .map_err(|_| r#"it must be JSON of the form {"auths": {"REGISTRY": {"auth": "..."}}}"#)?;
+            .map_err(|_| DockerConfigError::Form)?;
         let mut credentials = Vec::new();
         for (key, fields) in auths {
             let Some(login) = fields.login()? else { continue };
@@ -156,7 +171,7 @@ mod tests {
     use super::*;
 
     fn parse(json: &str) -> Result<Vec<Credential>, String> {
-        Credential::parse_docker_config(json.as_bytes(), "test", None)
+        Credential::parse_docker_config(json.as_bytes(), "test", None).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -31,7 +31,7 @@ mod import;
 mod pull;
 mod store;
 
-pub use credential::Credential;
+pub use credential::{Credential, DockerConfigError};
 pub use digest::Digest;
 pub use error::StoreError;
 pub use image::{Image, ImageConfig, ImageEntry};

@@ -16,6 +16,6 @@ mod sockets;
 mod tests;
 
 pub use grpc::{CallError, Endpoint, Responses};
-pub use registration::{Handler, Plugin, run};
+pub use registration::{Handler, Plugin, RegisterError, run};
 pub use server::{Server, serve};
 pub use tonic::Code;

@@ -53,13 +53,33 @@ pub struct Plugin {
     pub created: SystemTime,
 }
 
+/// Why a plugin is refused. The message is for the plugin.
+#[derive(Debug, thiserror::Error)]
+pub enum RegisterError {
+    /// The node does not accept its kind, its name or its versions.
+    #[error("{0}")]
+    Unsupported(String),
+    /// A call to the plugin failed, or its answer is invalid.
+    #[error("{0}")]
+    Call(String),
+    /// A label of its topology has another value on the Node.
+    #[error("{0}")]
+    Topology(String),
+    /// The node has this many resources of device plugins, and takes no more.
+    #[error("the node already has {0} device plugin resources")]
+    TooManyResources(usize),
+}
+
 /// Takes plugins into use.
 pub trait Handler: Clone + Send + Sync + 'static {
     /// Dropped when the plugin's socket is removed or replaced.
     type Registration: Send;
 
     /// An error is sent to the plugin, which is asked again later.
-    fn register(&self, plugin: Plugin) -> impl Future<Output = Result<Self::Registration, String>> + Send;
+    fn register(
+        &self,
+        plugin: Plugin,
+    ) -> impl Future<Output = Result<Self::Registration, RegisterError>> + Send;
 }
 
 /// Keeps the plugins registered whose sockets are below `directory`; never returns.
@@ -121,7 +141,7 @@ async fn handshake<H: Handler>(socket: &Socket, handler: &H) -> Result<H::Regist
         versions: info.supported_versions,
         created: socket.created,
     };
-    let registration = handler.register(plugin).await;
+    let registration = handler.register(plugin).await.map_err(|error| error.to_string());
     let status = RegistrationStatus {
         plugin_registered: registration.is_ok(),
         error: registration.as_ref().err().cloned().unwrap_or_default(),

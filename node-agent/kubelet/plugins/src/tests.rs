@@ -106,9 +106,9 @@ struct Registered(Log, String);
 impl Handler for Log {
     type Registration = Registered;
 
-    async fn register(&self, plugin: Plugin) -> Result<Registered, String> {
+    async fn register(&self, plugin: Plugin) -> Result<Registered, crate::RegisterError> {
         if plugin.name == "refused" {
-            return Err("not wanted".to_owned());
+            return Err(crate::RegisterError::Unsupported("not wanted".to_owned()));
         }
         self.0.send(format!("+{}", plugin.name)).unwrap();
         Ok(Registered(self.clone(), plugin.name))

@@ -36,7 +36,9 @@ pub(crate) fn explain(Unavailable(reason): Unavailable) -> Unavailable {
 pub(crate) fn check_user(spec: &ContainerSpec) -> Result<()> {
     let Some(namespace) = UserNamespace::current() else { return Ok(()) };
     let User { uid, gid, additional_gids } = &spec.user;
-    namespace.check(Some(*uid), additional_gids.iter().copied().chain([*gid])).map_err(RuntimeError::Invalid)
+    namespace
+        .check(Some(*uid), additional_gids.iter().copied().chain([*gid]))
+        .map_err(|error| RuntimeError::Invalid(error.to_string()))
 }
 
 /// The mount options that a bind mount of `source` must repeat. The kernel locks them on mounts that come from the host,

@@ -66,7 +66,7 @@ fn beyond_user_namespace(pod: &Pod, node: &UserNamespace) -> Option<String> {
         let group = own.and_then(|own| own.run_as_group).or(shared.run_as_group);
         let supplemental = shared.supplemental_groups.iter().flatten().copied();
         let groups = group.into_iter().chain(shared.fs_group).chain(supplemental);
-        node.check(user.and_then(id), groups.filter_map(id)).err()
+        node.check(user.and_then(id), groups.filter_map(id)).err().map(|error| error.to_string())
     })
 }
 

@@ -94,20 +94,33 @@ impl Threshold {
     }
 }
 
-impl FromStr for Thresholds {
-    type Err = String;
+/// What is wrong with an entry of the [`Thresholds`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ThresholdError {
+    /// This entry has no `<`.
+    #[error("{0:?} is not SIGNAL<AMOUNT")]
+    Form(String),
+    /// This signal is unknown.
+    #[error("{0:?} is not one of {names}", names = SIGNALS.map(|(name, _)| name).join(", "))]
+    Signal(String),
+    /// This amount is invalid.
+    #[error("{0:?} is neither a quantity such as 100Mi nor a percentage from 0% to 100%")]
+    Amount(String),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Thresholds {
+    type Err = ThresholdError;
+
+    fn from_str(text: &str) -> Result<Self, ThresholdError> {
         let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
         entries.map(parse).collect::<Result<_, _>>().map(Self)
     }
 }
 
-fn parse(entry: &str) -> Result<(&'static str, Threshold), String> {
-    let (name, amount) = entry.split_once('<').ok_or(format!("{entry:?} is not SIGNAL<AMOUNT"))?;
+fn parse(entry: &str) -> Result<(&'static str, Threshold), ThresholdError> {
+    let (name, amount) = entry.split_once('<').ok_or_else(|| ThresholdError::Form(entry.to_owned()))?;
     let known = SIGNALS.iter().find(|(known, _)| *known == name.trim());
-    let names = || SIGNALS.map(|(name, _)| name).join(", ");
-    let (signal, _) = known.ok_or_else(|| format!("{name:?} is not one of {}", names()))?;
+    let (signal, _) = known.ok_or_else(|| ThresholdError::Signal(name.to_owned()))?;
     let amount = amount.trim();
     let number = Quantity(amount.trim_end_matches('%').to_owned());
     // What is no quantity reads as zero.
@@ -121,7 +134,7 @@ fn parse(entry: &str) -> Result<(&'static str, Threshold), String> {
         false if positive => {
             Ok((*signal, Threshold::Amount(unsigned(quantity::units(&number)), amount.to_owned())))
         }
-        _ => Err(format!("{amount:?} is neither a quantity such as 100Mi nor a percentage from 0% to 100%")),
+        _ => Err(ThresholdError::Amount(amount.to_owned())),
     }
 }
 
@@ -157,7 +170,7 @@ mod tests {
             ("memory.available<-1", "\"-1\""),
             ("nodefs.available<101%", "\"101%\""),
         ] {
-            let error = text.parse::<Thresholds>().unwrap_err();
+            let error = text.parse::<Thresholds>().unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
     }

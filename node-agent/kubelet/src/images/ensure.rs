@@ -120,6 +120,7 @@ impl Request<'_> {
             let parsed = match SECRET_KEYS.iter().find_map(|key| secret.data.as_ref()?.get(*key)) {
                 Some(json) => {
                     Credential::parse_docker_config(&json.0, &source, secret.metadata.uid.as_deref())
+                        .map_err(|error| error.to_string())
                 }
                 None => Err(
                     "it has no key .dockerconfigjson; make it with `kubectl create secret docker-registry`"

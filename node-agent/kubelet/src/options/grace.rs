@@ -42,7 +42,7 @@ impl GraceOptions {
 fn stage(text: &str) -> Result<(i32, u32), String> {
     let parts = text.split_once('=').and_then(|(priority, period)| Some((priority.parse().ok()?, period)));
     let (priority, period) = parts.ok_or("expected PRIORITY=DURATION, as in 1000=5m")?;
-    Ok((priority, seconds(period)?))
+    Ok((priority, seconds(period).map_err(|error| error.to_string())?))
 }
 
 #[cfg(test)]

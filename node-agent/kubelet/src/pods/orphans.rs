@@ -86,5 +86,5 @@ async fn stop(host: &Host, uid: &str, sandbox: Option<&Sandbox>) -> anyhow::Resu
         sandbox.destroy().await?;
     }
     host.devices.release(uid);
-    host.network.tear_down(uid).await.map_err(anyhow::Error::msg)
+    host.network.tear_down(uid).await.map_err(anyhow::Error::from)
 }

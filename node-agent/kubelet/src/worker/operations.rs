@@ -92,10 +92,16 @@ impl Operations {
         let sandbox = self.host.runtime.start_sandbox(config).await.map_err(|error| error.to_string())?;
         let connected = async {
             let Some(held) = sandbox.open_netns().map_err(|error| error.to_string())? else {
-                return self.host.network.admit_to_host().await.map(|()| Vec::new());
+                return self
+                    .host
+                    .network
+                    .admit_to_host()
+                    .await
+                    .map(|()| Vec::new())
+                    .map_err(|error| error.to_string());
             };
             let path = PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()));
-            let ips = self.host.network.set_up(&self.pod, &path).await?;
+            let ips = self.host.network.set_up(&self.pod, &path).await.map_err(|error| error.to_string())?;
             sandbox.set_network_sysctls(sysctls).await.map_err(|error| error.to_string())?;
             Ok(ips)
         };
@@ -117,7 +123,7 @@ impl Operations {
     /// The pod keeps its addresses for its next sandbox.
     async fn destroy_sandbox(&self, sandbox: Option<&Sandbox>) -> Result<(), String> {
         self.stop_sandbox(sandbox).await?;
-        self.host.network.disconnect(uid(&self.pod)).await
+        self.host.network.disconnect(uid(&self.pod)).await.map_err(|error| error.to_string())
     }
 
     async fn stop_sandbox(&self, sandbox: Option<&Sandbox>) -> Result<(), String> {
@@ -130,7 +136,7 @@ impl Operations {
         // Without a disconnect: a DHCP lease is released through its interface.
         self.stop_sandbox(self.sandbox.as_ref()).await?;
         self.host.launches.forget(uid(&self.pod));
-        self.host.network.tear_down(uid(&self.pod)).await?;
+        self.host.network.tear_down(uid(&self.pod)).await.map_err(|error| error.to_string())?;
         self.volumes.teardown().await.map_err(|error| error.message)
     }
 

@@ -296,7 +296,7 @@ fn way<'a>(facts: &'a Facts, gateway: &Gateway, pod: &GatewayPod) -> Result<&'a 
     }
     match facts.hops.get(&pod.address) {
         Some(Ok(way)) => Ok(way),
-        Some(Err(why)) => Err(why.clone()),
+        Some(Err(why)) => Err(why.to_string()),
         None => Err("no route to it is known".to_owned()),
     }
 }

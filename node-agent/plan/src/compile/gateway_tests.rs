@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::tests::golden_facts;
-use crate::{Facts, Gateway, GatewayPod, Interface, NextHop, Observed, Plan, compile, diff, overlaps};
+use crate::{
+    Facts, Gateway, GatewayPod, Interface, NextHop, NoNextHop, Observed, Plan, compile, diff, overlaps,
+};
 
 fn gateway(name: &str, destination: &str, table: u32, priority: u32) -> Gateway {
     Gateway {
@@ -20,7 +22,7 @@ fn pod(address: &str, local: bool) -> GatewayPod {
     GatewayPod { name: format!("edge/{address}"), address: address.parse().unwrap(), local }
 }
 
-fn hop(gateway: &str, interface: &str, source: &str) -> Result<NextHop, String> {
+fn hop(gateway: &str, interface: &str, source: &str) -> Result<NextHop, NoNextHop> {
     Ok(NextHop {
         gateway: gateway.parse().unwrap(),
         interface: interface.into(),
@@ -54,14 +56,14 @@ fn facts(gateways: Vec<Gateway>) -> Facts {
         foreign: BTreeSet::from(["192.0.2.2/24".parse().unwrap()]),
         ..Interface::default()
     };
-    let hops: [(&str, Result<NextHop, String>); 7] = [
+    let hops: [(&str, Result<NextHop, NoNextHop>); 7] = [
         ("fd42::5", hop("fd42::5", "cni0", "fd42::1")),
         ("fd42:0:0:1::5", hop("fd00:192::3", "eth0", "fd00:192::2")),
         ("10.42.0.5", hop("10.42.0.5", "cni0", "10.42.0.1")),
         ("10.42.0.6", hop("10.42.0.6", "cni0", "10.42.0.1")),
         ("10.42.1.5", hop("192.0.2.3", "eth0", "192.0.2.2")),
         ("10.42.1.6", hop("192.0.2.3", "eth0", "192.0.2.2")),
-        ("10.42.2.5", Err("only the default route leads there".into())),
+        ("10.42.2.5", Err(NoNextHop::OnlyDefaultRoute)),
     ];
     Facts {
         mask: 0x7f,
@@ -251,7 +253,7 @@ fn a_node_with_pods_of_its_own_never_hands_packets_to_another_node() {
     assert!(!lines(&plan).concat().contains(" via "), "{:?}", lines(&plan));
     assert_eq!(
         plan.gateways["g"].unusable,
-        ["pod edge/10.42.0.5 (10.42.2.5): only the default route leads there"]
+        ["pod edge/10.42.0.5 (10.42.2.5): only the default route leads to it"]
     );
 }
 
@@ -275,7 +277,7 @@ fn pods_behind_one_router_add_to_its_share_and_sources_differ_by_interface() {
 fn a_pod_without_a_way_closes_the_gateway_and_never_opens_it() {
     let mut led = gateway("g", "172.30.0.0/16", 200, 100);
     for (address, why) in [
-        ("10.42.2.5", "only the default route leads there"),
+        ("10.42.2.5", "only the default route leads to it"),
         ("10.42.9.9", "no route to it is known"),
         ("172.30.0.5", "its address is inside the gateway's own destination"),
     ] {

@@ -14,8 +14,8 @@ use proptest::prelude::*;
 use self::model::{EGRESS, INGRESS, TO_PODS, Way, apply, destinations, mapping, marked, translated, way};
 use super::diff;
 use crate::{
-    AllowedIp, Desired, Facts, Family, Flow, Gateway, GatewayPod, Interface, NextHop, Observed, Op, Peer,
-    PeerKey, Route, Tunnel, Vip, compile,
+    AllowedIp, Desired, Facts, Family, Flow, Gateway, GatewayPod, Interface, NextHop, NoNextHop, Observed,
+    Op, Peer, PeerKey, Route, Tunnel, Vip, compile,
 };
 
 /// Asserts that no marked packet leaves by another interface or with another source than its VIP's.
@@ -182,13 +182,15 @@ fn gateway() -> impl Strategy<Value = Gateway> {
 }
 
 /// The next hops of the gateway pods: the second pod is on a bridge or behind a peer, and the third is unreachable.
-fn hops(wireguard: bool) -> BTreeMap<IpAddr, Result<NextHop, String>> {
+fn hops(wireguard: bool) -> BTreeMap<IpAddr, Result<NextHop, NoNextHop>> {
     let way = |six: bool, pod: u8| NextHop {
         gateway: gateway_pod(six, pod),
         interface: if wireguard && !six && pod == 2 { "wg0".into() } else { "cni0".into() },
         source: gateway_pod(six, 254),
     };
-    let of = |six| [(1, Ok(way(six, 1))), (2, Ok(way(six, 2))), (3, Err("no route".to_owned()))];
+    let of = |six| {
+        [(1, Ok(way(six, 1))), (2, Ok(way(six, 2))), (3, Err(NoNextHop::NoRoute("no route".to_owned())))]
+    };
     [false, true].into_iter().flat_map(|six| of(six).map(|(pod, hop)| (gateway_pod(six, pod), hop))).collect()
 }
 

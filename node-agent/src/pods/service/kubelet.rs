@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
-use litek8s_kubelet::PodNetwork;
+use litek8s_kubelet::{NetworkError, PodNetwork};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -58,22 +58,22 @@ impl KubeletNetwork {
         self.opened.send_replace(Some(pods));
     }
 
-    async fn lock(&self) -> Result<OwnedMutexGuard<Pods>, String> {
+    async fn lock(&self) -> Result<OwnedMutexGuard<Pods>, NetworkError> {
         let opened =
             self.opened.subscribe().wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
-        Ok(opened.ok_or("the pod network has stopped")?.lock_owned().await)
+        Ok(opened.ok_or(NetworkError::Stopped)?.lock_owned().await)
     }
 
     /// Connects a namespace from which probes take the way of a pod's packets.
-    pub(crate) async fn probe_pod(self) -> Result<ProbePod, String> {
+    pub(crate) async fn probe_pod(self) -> Result<ProbePod, NetworkError> {
         self.wait_for_address("").await?;
         let pods = Arc::clone(OwnedMutexGuard::mutex(&self.lock().await?));
         let (reply, connected) = oneshot::channel();
         tokio::spawn(probe::lend(pods, reply));
-        connected.await.map_err(|error| error.to_string())?.map_err(sentence)
+        connected.await.map_err(|error| NetworkError::Interface(error.to_string()))?.map_err(interface_error)
     }
 
-    async fn wait_for_address(&self, uid: &str) -> Result<(), String> {
+    async fn wait_for_address(&self, uid: &str) -> Result<(), NetworkError> {
         if self.listed.is_cancelled()
             || self.lock().await?.stored.book.is_reserved(uid)
             || tokio::time::timeout(LIST_TIMEOUT, self.listed.cancelled()).await.is_ok()
@@ -82,47 +82,53 @@ impl KubeletNetwork {
         }
         let pods = self.lock().await?;
         if pods.networks.borrow().is_some() {
-            pods.check_networks().map_err(sentence)?;
+            pods.check_networks().map_err(interface_error)?;
         }
-        Err("the node has no saved address for this pod, and cannot assign one until a server answers"
-            .to_owned())
+        Err(NetworkError::NoAddress)
     }
 }
 
-fn sentence(failure: Failure) -> String {
-    if failure.details.is_empty() { failure.msg } else { format!("{}: {}", failure.msg, failure.details) }
+fn interface_error(failure: Failure) -> NetworkError {
+    let Failure { msg, details, .. } = failure;
+    NetworkError::Interface(if details.is_empty() { msg } else { format!("{msg}: {details}") })
 }
 
 impl PodNetwork for KubeletNetwork {
-    fn set_up<'a>(&'a self, pod: &'a Pod, netns: &'a Path) -> BoxFuture<'a, Result<Vec<IpAddr>, String>> {
+    fn set_up<'a>(
+        &'a self,
+        pod: &'a Pod,
+        netns: &'a Path,
+    ) -> BoxFuture<'a, Result<Vec<IpAddr>, NetworkError>> {
         Box::pin(async move {
             let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-            self.reserved.check(pod)?;
+            self.reserved.check(pod).map_err(NetworkError::ReservedPort)?;
             self.wait_for_address(uid).await?;
             let key = Key::of_kubelet(uid);
             let attachment = Attachment { key, netns: Some(netns.to_string_lossy().into_owned()), pod: None };
             let mut pods = self.lock().await?;
             pods.follow_networks();
-            let connected =
-                pods.add(attachment, HostPort::of(pod), Some(uid.to_owned())).await.map_err(sentence)?;
+            let connected = pods
+                .add(attachment, HostPort::of(pod), Some(uid.to_owned()))
+                .await
+                .map_err(interface_error)?;
             Ok(connected.iter().flat_map(|pod| &pod.addresses).map(|given| given.address.addr()).collect())
         })
     }
 
-    fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn tear_down<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), NetworkError>> {
         Box::pin(async move {
             let mut pods = self.lock().await?;
             if pods.stored.book.release(|reserved| reserved == uid, Instant::now()) {
-                pods.save().map_err(|error| sentence(error.into()))?;
+                pods.save().map_err(|error| interface_error(error.into()))?;
             }
-            pods.remove(&Key::of_kubelet(uid)).await.map_err(sentence)
+            pods.remove(&Key::of_kubelet(uid)).await.map_err(interface_error)
         })
     }
 
-    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn disconnect<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), NetworkError>> {
         Box::pin(async move {
             let mut pods = self.lock().await?;
-            pods.unplug(&Key::of_kubelet(uid), Book::disconnect).await.map_err(sentence)
+            pods.unplug(&Key::of_kubelet(uid), Book::disconnect).await.map_err(interface_error)
         })
     }
 
@@ -136,7 +142,7 @@ impl PodNetwork for KubeletNetwork {
         })
     }
 
-    fn pods(&self) -> BoxFuture<'_, Result<BTreeSet<String>, String>> {
+    fn pods(&self) -> BoxFuture<'_, Result<BTreeSet<String>, NetworkError>> {
         Box::pin(async move {
             let pods = self.lock().await?;
             Ok(pods

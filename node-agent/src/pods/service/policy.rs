@@ -31,7 +31,10 @@ pub(super) async fn add(pods: &Mutex<Pods>, attachment: Attachment) -> Answer {
     };
     let gate = pods.lock().await.policy.clone();
     let pod = match &attachment.pod {
-        Some(pod) => gate.find(&pod.namespace, &pod.name, pod.uid.as_deref()).await.map_err(later)?,
+        Some(pod) => gate
+            .find(&pod.namespace, &pod.name, pod.uid.as_deref())
+            .await
+            .map_err(|error| later(error.to_string()))?,
         None => None,
     };
     let (key, uid) = (attachment.key.clone(), pod.as_ref().and_then(|pod| pod.metadata.uid.clone()));
@@ -50,7 +53,7 @@ pub(super) async fn add(pods: &Mutex<Pods>, attachment: Attachment) -> Answer {
             clients.catch_up(pod).await?;
             clients.admit(pod).await?;
         }
-        gate.admit(pod.as_ref(), &addresses).await
+        gate.admit(pod.as_ref(), &addresses).await.map_err(|error| error.to_string())
     };
     if let Err(why) = admitted.await {
         pods.lock().await.remove(&key).await?;

@@ -132,11 +132,13 @@ fn of_many_gateways_each_is_named_and_the_text_is_not_too_long() {
 
 #[test]
 fn of_many_pods_a_log_names_those_with_another_way() {
-    let way = |number: u32| (IpAddr::from((0x0a2a_0000 + number).to_be_bytes()), Err("no way".to_owned()));
+    let way = |number: u32| {
+        (IpAddr::from((0x0a2a_0000 + number).to_be_bytes()), Err(NoNextHop::NoRoute("no way".to_owned())))
+    };
     let before: Ways = (0..5000).map(way).collect();
     assert_eq!(news(&before, &before), None);
     let mut now = before.clone();
-    now.insert(IpAddr::from([10, 42, 0, 7]), Err("another".to_owned()));
+    now.insert(IpAddr::from([10, 42, 0, 7]), Err(NoNextHop::NoRoute("another".to_owned())));
     assert_eq!(news(&before, &now).as_deref(), Some(r#"{10.42.0.7: Err("another")}"#));
     let all = news(&Ways::new(), &before).unwrap();
     assert!(all.len() < 300 && all.ends_with(" and 4996 more"), "{all}");

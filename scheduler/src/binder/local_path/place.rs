@@ -17,12 +17,10 @@ pub(crate) fn folder<'a>(
 ) -> Result<&'a str, String> {
     let own = node.local_path.directory.as_deref();
     let own = own.ok_or_else(|| format!("node {:?} does not provide local-path volumes", node.name()))?;
-    let folders = storage.local_path_config().folders(
-        claim.class_name(),
-        class.node_path.as_deref(),
-        node.name(),
-        own,
-    )?;
+    let folders = storage
+        .local_path_config()
+        .folders(claim.class_name(), class.node_path.as_deref(), node.name(), own)
+        .map_err(|error| error.to_string())?;
     // The UID is random, and the same at every attempt.
     Ok(folders[claim.reference.uid.bytes().map(usize::from).sum::<usize>() % folders.len()])
 }

@@ -131,7 +131,7 @@ impl Replica {
         if let Some(last) = self.inner.log.bounds().1 {
             self.reaches(last.index, Instant::now() + STEP_TIMEOUT).await;
         }
-        self.write_snapshot().await?;
+        self.write_snapshot().await.map_err(|error| error.to_string())?;
         let Some(upto) = self.status().snapshot else { return Ok(()) };
         let mut metrics = self.metrics();
         self.inner.raft.trigger().purge_log(upto).await.map_err(|error| error.to_string())?;

@@ -251,7 +251,7 @@ fn a_damaged_pull_secret_is_read_or_refused_without_its_password() {
         br#"{"auths":{"https://*.a.io:5/v1/":{"auth":"dTpw"},"b.io":{"username":"u","password":"hunter2"}}}"#;
     check(mutation(), |mutation| {
         if let Err(error) = Credential::parse_docker_config(&mutate(secret.to_vec(), &mutation), "s", None) {
-            assert!(!error.contains("hunter2"), "{error}");
+            assert!(!error.to_string().contains("hunter2"), "{error}");
         }
     });
 }

@@ -81,7 +81,7 @@ impl Manager {
     }
 
     /// Registers a driver until the result is dropped. The error is for the driver.
-    pub async fn register(&self, plugin: crate::Plugin) -> Result<Box<dyn Send>, String> {
+    pub async fn register(&self, plugin: crate::Plugin) -> Result<Box<dyn Send>, crate::RegisterError> {
         let registration = crate::Handler::register(&self.0.registry, plugin).await?;
         Ok(Box::new(registration))
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use crate::RegisterError;
 use crate::{Handler, Plugin};
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kube::ResourceExt;
@@ -109,12 +110,13 @@ impl Registry {
 impl Handler for Registry {
     type Registration = Registration;
 
-    async fn register(&self, plugin: Plugin) -> Result<Registration, String> {
-        check(&plugin.kind, &plugin.name, &plugin.versions)?;
-        let (name, driver) = (plugin.name, Driver::query(plugin.endpoint).await?);
+    async fn register(&self, plugin: Plugin) -> Result<Registration, RegisterError> {
+        check(&plugin.kind, &plugin.name, &plugin.versions).map_err(RegisterError::Unsupported)?;
+        let (name, driver) =
+            (plugin.name, Driver::query(plugin.endpoint).await.map_err(RegisterError::Call)?);
         let node = self.client.node().borrow().clone();
         if let Some(node) = node {
-            missing_labels(&driver.topology, node.labels())?;
+            missing_labels(&driver.topology, node.labels()).map_err(RegisterError::Topology)?;
         }
         tracing::info!(driver = %name, endpoint = %driver.endpoint.path().display(), "registered a CSI driver");
         let key = (plugin.created, self.registrations.fetch_add(1, Ordering::Relaxed));

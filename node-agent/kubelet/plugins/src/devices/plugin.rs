@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::RegisterError;
 use crate::{CallError, Code, Endpoint, Responses};
 use prost::Message;
 use tokio::sync::{Mutex, MutexGuard};
@@ -41,14 +42,16 @@ impl Plugin {
         resource: String,
         versions: &[String],
         endpoint: Endpoint,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RegisterError> {
         if !versions.iter().any(|version| version == API_VERSION) {
-            return Err(format!("the API versions {versions:?} are not supported, only {API_VERSION}"));
+            return Err(RegisterError::Unsupported(format!(
+                "the API versions {versions:?} are not supported, only {API_VERSION}"
+            )));
         }
         if !is_extended_resource(&resource) {
-            return Err(format!(
+            return Err(RegisterError::Unsupported(format!(
                 "{resource:?} is not the name of an extended resource, such as example.com/gpu"
-            ));
+            )));
         }
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         loop {
@@ -57,7 +60,11 @@ impl Plugin {
                 Err(error) if error.code == Code::Unavailable && Instant::now() < deadline => {
                     sleep(CONNECT_INTERVAL).await;
                 }
-                Err(error) => return Err(format!("GetDevicePluginOptions of {resource}: {error}")),
+                Err(error) => {
+                    return Err(RegisterError::Call(format!(
+                        "GetDevicePluginOptions of {resource}: {error}"
+                    )));
+                }
             }
         }
     }

@@ -64,7 +64,7 @@ impl Manager {
     }
 
     /// Registers a plugin that was found in `plugins_registry`. The error is for the plugin.
-    pub async fn register(&self, plugin: crate::Plugin) -> Result<(), String> {
+    pub async fn register(&self, plugin: crate::Plugin) -> Result<(), crate::RegisterError> {
         self.0.registry.register(plugin.name, &plugin.versions, plugin.endpoint).await
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::RegisterError;
 use crate::{CallError, Endpoint};
 use futures::FutureExt;
 use futures::future::OptionFuture;
@@ -43,7 +44,9 @@ impl Registry {
     async fn handle(self, root: PathBuf, request: RegisterRequest) -> Result<(), String> {
         let endpoint = socket::endpoint(&root, &request.endpoint)?;
         let result = self.register(request.resource_name, &[request.version], endpoint).await;
-        result.inspect_err(|error| tracing::warn!(%error, "failed to register a device plugin, refusing it"))
+        result
+            .map_err(|error| error.to_string())
+            .inspect_err(|error| tracing::warn!(%error, "failed to register a device plugin, refusing it"))
     }
 
     /// The registration lasts as long as the plugin's `ListAndWatch`.
@@ -52,12 +55,12 @@ impl Registry {
         resource: String,
         versions: &[String],
         endpoint: Endpoint,
-    ) -> Result<(), String> {
+    ) -> Result<(), RegisterError> {
         let plugin = Plugin::connect(resource, versions, endpoint).await?;
         let (resource, mut tasks) = (plugin.resource.clone(), self.tasks());
         let known = self.inventory.borrow().capacity();
         if known.len() >= MAX_RESOURCES && !known.contains_key(&resource) {
-            return Err(format!("the node already has {MAX_RESOURCES} device plugin resources"));
+            return Err(RegisterError::TooManyResources(MAX_RESOURCES));
         }
         let now = Instant::now();
         self.inventory.send_if_modified(|all| all.add(&resource, 0, now) || all.disconnect(&resource, now));
