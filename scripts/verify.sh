@@ -25,6 +25,7 @@ check() { # name, command...
 }
 check "crate arrows and the feature set" python3 scripts/check-arrows.py
 check "no new import cycle" bash -c 'python3 scripts/test_check_modules.py && python3 scripts/check-modules.py'
+check "errors that callers can match" bash -c 'python3 scripts/test_check_errors.py && python3 scripts/check-errors.py'
 check "the command for macOS and Windows" bash -c 'python3 scripts/test_check_portable.py && python3 scripts/check-portable.py'
 check "licences and bans" cargo deny --locked --log-level error check licenses bans sources
 check "words and file shape" python3 scripts/check-text.py
