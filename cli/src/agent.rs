@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use http::{Method, Request, StatusCode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use kube::Client;
@@ -20,19 +20,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 #[error("{0}")]
 pub(crate) struct Busy(String);
 
-/// The error of a node that does not know a request.
+/// The error of a node that does not know a request: it has a kubelet, or its agent runs no pods.
 #[derive(Debug, thiserror::Error)]
-#[error("its agent is older than 0.2.0")]
+#[error("the node has no litek8s agent that runs pods")]
 pub(crate) struct Unsupported;
 
-/// What a node has at a path; `None` from an agent before 0.3.0.
-pub(crate) async fn stat(client: &Client, node: &str, path: &str, measure: bool) -> Result<Option<Stat>> {
+/// What a node has at a path.
+pub(crate) async fn stat(client: &Client, node: &str, path: &str, measure: bool) -> Result<Stat> {
     let query = [("path", path), ("measure", if measure { "true" } else { "false" })];
-    match post(client, node, STAT_PATH, &query, Body::empty()).await {
-        Ok(body) => Ok(Some(serde_json::from_slice(&body.collect_bytes().await?)?)),
-        Err(error) if error.is::<Unsupported>() => Ok(None),
-        Err(error) => Err(error.context(format!("failed to examine {path} on {node}"))),
-    }
+    let body = post(client, node, STAT_PATH, &query, Body::empty()).await;
+    let body = body.with_context(|| format!("failed to examine {path} on {node}"))?;
+    Ok(serde_json::from_slice(&body.collect_bytes().await?)?)
 }
 
 pub(crate) async fn get<T: DeserializeOwned>(client: &Client, node: &str, path: &str) -> Result<T> {

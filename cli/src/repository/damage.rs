@@ -62,7 +62,5 @@ async fn annotate(jobs: &Jobs, message: &str) -> Result<()> {
         }
         Ok(())
     };
-    timeout(LEADER_TIMEOUT, taken).await.context(
-        "the leader has not taken the report yet; a leader of 0.3.0 does so only after its upgrade",
-    )?
+    timeout(LEADER_TIMEOUT, taken).await.context("the leader has not taken the report yet")?
 }

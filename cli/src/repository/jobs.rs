@@ -16,7 +16,7 @@ use litek8s_protocol::local_path::DIRECTORY;
 use litek8s_protocol::peer::{GRANT_PATH, Grant, Purpose, Ticket};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent::{self, Unsupported};
+use crate::agent;
 use crate::progress::{Meter, describe};
 
 /// How long a server or a node that is working for the command may stay silent.
@@ -75,11 +75,8 @@ struct Handle {
 impl Handle {
     async fn request(&self, action: &str, body: Vec<u8>) -> Result<Status> {
         let path = format!("{}/{}{action}", JOBS_PATH.trim_start_matches('/'), self.id);
-        match agent::post(&self.client, &self.node, &path, &[], body.into()).await {
-            Ok(answer) => Ok(serde_json::from_slice(&answer.collect_bytes().await?)?),
-            Err(error) if error.is::<Unsupported>() => bail!("its agent is older than 0.3.0: upgrade it"),
-            Err(error) => Err(error),
-        }
+        let answer = agent::post(&self.client, &self.node, &path, &[], body.into()).await?;
+        Ok(serde_json::from_slice(&answer.collect_bytes().await?)?)
     }
 
     async fn status(&self) -> Result<Status> {

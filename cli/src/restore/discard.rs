@@ -8,7 +8,6 @@ use super::consent::Consent;
 use super::points::{Kind, Point};
 use super::reuse;
 use super::sources::Sources;
-use crate::agent::Unsupported;
 use crate::inventory::{Data, Volume};
 
 #[derive(Debug, clap::Args)]
@@ -99,12 +98,7 @@ async fn discard(sources: &Sources, point: &Point) -> Result<()> {
         return sources.jobs()?.run_anywhere(task, "removing the backup").await.map(drop);
     }
     let path = if point.expires.is_some() { copies::ERASE_PATH } else { copies::DISCARD_PATH };
-    match reuse::change(&sources.client, point, path).await {
-        Err(error) if error.is::<Unsupported>() => {
-            bail!("the agent of {} is too old for that: upgrade it", point.node)
-        }
-        result => result,
-    }
+    reuse::change(&sources.client, point, path).await
 }
 
 #[cfg(test)]

@@ -169,7 +169,7 @@ async fn is_gone(client: &Client, volume: &Volume) -> Result<bool> {
         Data::Missing | Data::Unused => {
             for path in volume.paths() {
                 let found = agent::stat(client, &volume.node, &path.to_string_lossy(), false).await?;
-                if found.is_some_and(|found| found.is_directory) {
+                if found.is_directory {
                     return Ok(false);
                 }
             }

@@ -167,7 +167,7 @@ impl Point {
             (None, Data::Present) => Kind::UnusedCopy,
         };
         let mut point = Self::of_copy(volume.claim.clone()?, kind, &volume.node, &entry);
-        // An agent of 0.3.0 reports only this.
+        // Only this is known if the node has failed to describe its copies.
         point.expires.clone_from(&volume.expires);
         point.time = volume.expires.as_ref().and_then(|it| it.0.checked_sub(TRASH_RETENTION).ok());
         let found = described.iter().find(|(node, it)| *node == volume.node && it.entry == entry);

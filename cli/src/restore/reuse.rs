@@ -4,7 +4,6 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Api, Client};
-use litek8s_daemon::errln;
 use litek8s_protocol::backup::copies;
 use litek8s_protocol::local_path::IMPORTED_PREFIX;
 use litek8s_protocol::local_path::transfer::Location;
@@ -13,9 +12,9 @@ use serde_json::json;
 use super::plan::Request;
 use super::points::{Kind, Point};
 use super::sources::Sources;
-use crate::agent::{self, Unsupported};
+use crate::agent;
 use crate::bind::{self, Claim};
-use crate::inventory::{Data, Volume};
+use crate::inventory::Volume;
 use crate::transfer::replace::Bound;
 
 pub(super) struct Reuse<'a> {
@@ -69,18 +68,9 @@ impl<'a> Reuse<'a> {
 
     /// Makes sure that nothing erases the directory, and that no other volume has it.
     pub(super) async fn prepare(&self, client: &Client) -> Result<()> {
-        match change(client, self.point, copies::UNDELETE_PATH).await {
-            Err(error) if error.is::<Unsupported>() => {
-                if self.bound.is_some() && self.copy.data == Data::Trash {
-                    errln!(
-                        "warning: {} stays in the trash, and can expire, until a pod mounts the PVC",
-                        self.location()
-                    );
-                }
-            }
-            result => result
-                .with_context(|| format!("{} is unchanged: failed to use the {}", self.claim, self.point))?,
-        }
+        let undeleted = change(client, self.point, copies::UNDELETE_PATH).await;
+        undeleted
+            .with_context(|| format!("{} is unchanged: failed to use the {}", self.claim, self.point))?;
         if let Some(name) = self.former_volume() {
             let version = self.retained_volume(client).await?.metadata.resource_version;
             let parameters =

@@ -13,7 +13,7 @@ use litek8s_protocol::backup::copies::{self, Directory};
 
 use super::points::{self, Kind, Point};
 use super::when::When;
-use crate::agent::{self, Unsupported};
+use crate::agent;
 use crate::inventory::{self, Volume};
 use crate::repository::catalog::{Catalog, Choice};
 use crate::repository::jobs::{Jobs, Running};
@@ -186,9 +186,7 @@ async fn describe(client: &Client, node: &str, volumes: &[Volume]) -> Vec<(Strin
     match agent::call::<Vec<Directory>>(client, node, copies::LIST_PATH, &entries).await {
         Ok(directories) => directories.into_iter().map(|it| (node.to_owned(), it)).collect(),
         Err(error) => {
-            if !error.is::<Unsupported>() {
-                errln!("warning: failed to examine the copies on {node}: {error:#}");
-            }
+            errln!("warning: failed to examine the copies on {node}: {error:#}");
             Vec::new()
         }
     }

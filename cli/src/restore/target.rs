@@ -156,7 +156,6 @@ impl<'a> Target<'a> {
         (task.volume, task.entry, task.generation) = (volume.clone(), entry.clone(), *generation);
         (task.bytes, task.inodes) = (backup.tags.bytes, backup.tags.inodes);
         (task.partial_entry, task.reuse_partial) = (partial_entry.clone(), reuse_partial);
-        // Not the name that a command of 0.3.0 gives its job: it would take a partial result for a complete one.
         let name = format!("unpack-{:.32}", litek8s_daemon::pki::sha256_fingerprint(entry.as_bytes()));
         let mut attempts = 0;
         loop {
@@ -173,8 +172,7 @@ impl<'a> Target<'a> {
 
     fn advice(&self, error: &anyhow::Error) -> String {
         let claim = &self.backup.tags.claim;
-        // An agent of 0.3.0 gives no reason for its check of the free space.
-        if reason(error) == Some(Reason::NodeDiskFull) || error.to_string().contains("is too full") {
+        if reason(error) == Some(Reason::NodeDiskFull) {
             format!(
                 ". A whole PVC is restored beside its current data. To restore only the files that are missing or changed, run \
                  `litek8s restore files {claim} PATH`. You can also choose another disk with --node or --folder, or free \

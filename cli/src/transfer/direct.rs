@@ -73,16 +73,10 @@ impl<'a> Direct<'a> {
     /// A copy that `has_begun` is not given up for a line that is down.
     async fn obstacle(&mut self, has_begun: bool) -> Result<Option<String>> {
         if kubelet_port(&bind::node(self.client, &self.source).await?).is_none() {
-            return Ok(Some(format!(
-                "the kubelet port of {} is not open, or its agent is older than 0.3.0",
-                self.source
-            )));
+            return Ok(Some(format!("the kubelet port of {} is not open", self.source)));
         }
         match self.reach(Step::Connect).await {
             Ok(()) => Ok(None),
-            Err(error) if error.is::<Unsupported>() => {
-                Ok(Some(format!("the agent of {} or {} is older than 0.3.0", self.source, self.target)))
-            }
             Err(error) if has_begun => Err(anyhow!("{error:#}\nRun this again later, or pass --cancel")),
             Err(error) if error.is::<Interrupted>() => {
                 Ok(Some(format!("{} {}", self.target, error.root_cause())))

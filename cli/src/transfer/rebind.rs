@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_daemon::{errln, outln};
@@ -143,8 +143,6 @@ async fn check(
     }
     let directory = volume.directory_at(target.path);
     let found = agent::stat(client, target.node, &directory, false).await?;
-    let found =
-        found.with_context(|| format!("the agent of {} is older than 0.3.0: upgrade it", target.node))?;
     ensure!(found.is_directory, "{} has no directory {directory}: see `litek8s volume list`", target.node);
     Ok(())
 }

@@ -33,8 +33,7 @@ pub(super) async fn choose(
     let entry = local_path::entry(&folder, &volume.name, &claim.namespace, &claim.name);
     let directory = volume.directory_at(&entry);
     let source = volume.location();
-    let size =
-        agent::stat(client, source.node, &volume.directory_at(source.path), true).await?.unwrap_or_default();
+    let size = agent::stat(client, source.node, &volume.directory_at(source.path), true).await?;
     let [bytes, inodes] = [size.bytes, size.inodes].map(|count| count.to_string());
     let query = [
         ("volume", &*volume.name),

@@ -60,7 +60,7 @@ impl Volume {
         Location::parse(self.annotation(TARGET)?)
     }
 
-    /// Where it is being copied while its pods run. A command of 0.2.0 may have moved it there since.
+    /// Where it is being copied while its pods run. A volume that 0.2.0 has moved there may still store this.
     pub(super) fn ahead(&self) -> Option<Location<'_>> {
         Location::parse(self.annotation(AHEAD)?).filter(|it| it.node != self.location().node)
     }

@@ -44,8 +44,7 @@ impl Import {
         claim.check_free(client, &all, None, (&node, &directory)).await?;
         bind::node(client, &node).await?;
         match agent::stat(client, &node, &directory.to_string_lossy(), false).await {
-            Ok(Some(found)) => ensure!(found.is_directory, "{node} has no directory {directory:?}"),
-            Ok(None) => errln!("warning: the agent of {node} is too old to check the directory"),
+            Ok(found) => ensure!(found.is_directory, "{node} has no directory {directory:?}"),
             Err(error) => errln!("warning: {error:#}; importing it unchecked"),
         }
         claim.announce(

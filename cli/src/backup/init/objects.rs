@@ -32,9 +32,7 @@ impl Objects {
         let configs = Api::<BackupConfig>::all(client.clone()).list(&kube::api::ListParams::default()).await;
         let config = match configs {
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                anyhow::bail!(
-                    "this cluster cannot run backups: they need litek8s servers of version 0.3.0 or later"
-                )
+                anyhow::bail!("this cluster cannot run backups: they need litek8s servers")
             }
             configs => configs.context("failed to read the BackupConfig")?.items.pop(),
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
@@ -10,7 +10,7 @@ use litek8s_daemon::message::readable;
 use litek8s_protocol::backup::files::{self, Event, Request, Summary};
 use tokio::time::timeout;
 
-use crate::agent::{self, Unsupported};
+use crate::agent;
 
 /// A node says something every second.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,12 +30,8 @@ pub(crate) struct Answer {
 impl Answer {
     pub(crate) async fn of(client: &Client, node: &str, request: &Request) -> Result<Self> {
         let (path, json) = (files::PATH.trim_start_matches('/'), serde_json::to_vec(request)?);
-        let body = match agent::post(client, node, path, &[], json.into()).await {
-            Err(error) if error.is::<Unsupported>() => {
-                bail!("the agent of {node} is too old to read single files: upgrade it")
-            }
-            result => result.with_context(|| format!("failed to reach {node}"))?,
-        };
+        let body = agent::post(client, node, path, &[], json.into()).await;
+        let body = body.with_context(|| format!("failed to reach {node}"))?;
         Ok(Self {
             node: node.to_owned(),
             body,

@@ -54,7 +54,7 @@ impl Holds {
     }
 }
 
-/// A command of 0.2.0 renews nothing, and may leave the renewal of an earlier move.
+/// A volume that a command of 0.2.0 began to move may still store the renewal of an earlier move.
 fn renewal(volume: &Volume) -> Option<&String> {
     let started = volume.annotations.get(STARTED)?;
     volume.annotations.get(RENEWED).filter(|renewal| renewal.starts_with(started))
