@@ -23,8 +23,7 @@ pub struct AttachmentReport {
     pub interface: String,
     /// The router that it named, or that the node has detected.
     pub gateway: IpAddr,
-    /// The network that it named, or that the node has detected. Agents up to 0.3.0 do not report it, nor does a node
-    /// that has not found the network.
+    /// The network that it named, or that the node has detected. `None` if the node has not found the network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<IpNet>,
     /// Where the node has addresses.

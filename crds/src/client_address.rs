@@ -15,9 +15,6 @@ pub const ANNOTATION_TUNNEL: &str = "litek8s.dev/client-address-tunnel";
 /// needs.
 pub const CONDITION_PRESERVED: &str = "litek8s.dev/ClientAddressPreserved";
 
-/// The major and minor version from which every agent has the tunnel.
-const MIN_RELEASE: (u32, u32) = (0, 3);
-
 /// Whether the Service asks for its clients' addresses.
 pub fn is_requested(service: &Service) -> bool {
     service.annotations().get(ANNOTATION_PRESERVE).is_some_and(|value| value == "true")
@@ -27,7 +24,7 @@ pub fn is_requested(service: &Service) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TunnelReport {
-    /// The boot for which it holds. An agent of an earlier release neither makes the tunnel nor removes the report.
+    /// The boot for which it holds.
     #[serde(rename = "bootID")]
     pub boot_id: String,
     /// The machine's own addresses. It cannot route a reply to a client that has one of them.
@@ -59,7 +56,7 @@ impl TunnelReport {
     /// The report by which other nodes forward. That of an earlier boot counts if the Node shows an agent that makes the
     /// tunnel at each boot, because an outage of the API can delay the new report for any time.
     pub fn effective(node: &Node) -> Option<Self> {
-        if agent_supports_tunnel(node) { Self::parse(node) } else { Self::of(node) }
+        if has_standalone_agent(node) { Self::parse(node) } else { Self::of(node) }
     }
 
     fn parse(node: &Node) -> Option<Self> {
@@ -82,16 +79,7 @@ fn boot_id(node: &Node) -> &str {
     node_info(node).map_or("", |info| info.boot_id.as_str())
 }
 
-/// The major and minor version of a node's standalone agent, which writes it with the boot ID, as in
-/// `v1.37.0+0.3.0-litek8s`. `None` for a node with a kubelet, whose version says nothing about the agent.
-pub fn agent_release(node: &Node) -> Option<(u32, u32)> {
-    let version = node_info(node)?.kubelet_version.strip_suffix("-litek8s")?;
-    // The first releases did not name themselves.
-    let Some((_, release)) = version.split_once('+') else { return Some((0, 0)) };
-    let mut numbers = release.split('.').map(|number| number.parse().ok());
-    Some((numbers.next()??, numbers.next()??))
-}
-
-fn agent_supports_tunnel(node: &Node) -> bool {
-    agent_release(node).is_some_and(|release| release >= MIN_RELEASE)
+/// Whether the node runs our agent without a kubelet. That agent writes its version together with the boot ID.
+pub fn has_standalone_agent(node: &Node) -> bool {
+    node_info(node).is_some_and(|info| info.kubelet_version.ends_with("-litek8s"))
 }

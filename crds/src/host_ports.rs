@@ -79,14 +79,19 @@ impl From<Port> for String {
     }
 }
 
-impl TryFrom<String> for Port {
-    type Error = String;
+/// A text that is not a [`Port`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a port such as 80/TCP")]
+pub struct InvalidPort(String);
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for Port {
+    type Error = InvalidPort;
+
+    fn try_from(text: String) -> Result<Self, InvalidPort> {
         let port = text.split_once('/').and_then(|(number, protocol)| {
             Some(Self { number: number.parse().ok()?, protocol: PortProtocol::parse(protocol)? })
         });
-        port.ok_or_else(|| format!("{text:?} is not a port such as 80/TCP"))
+        port.ok_or(InvalidPort(text))
     }
 }
 

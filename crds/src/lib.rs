@@ -64,9 +64,9 @@ pub use gateway_on_node::{ClientsOnNode, GatewayOnNode};
 pub use host_ports::{Port, PortProtocol, PortReport, PortReports, PortState};
 pub use mesh::{
     Candidate, CandidateKind, Candidates, DEFAULT_PEER, Endpoint, ExternalPeer, ExternalPeers,
-    ExternalSessions, MAX_TEXT, MappedPort, NatClass, PathDetail, PathKind, PathReport, PathState,
-    PeerReport, PeerReports, Punch, PunchStep, Punches, Route, Routes, Unreadable, Unrouted, relays,
-    trusts_lan,
+    ExternalSessions, InvalidEndpoint, InvalidRoute, MAX_TEXT, MappedPort, NatClass, PathDetail, PathKind,
+    PathReport, PathState, PeerReport, PeerReports, Punch, PunchStep, Punches, Route, Routes, Unreadable,
+    Unrouted, relays, trusts_lan,
 };
 pub use mesh_peer::{MeshPeer, MeshPeerSpec, MeshPeerStatus};
 pub use probe::{PROBES_PATH, Probe, ProbeFailure, ProbeKind};

@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 
-pub use candidate::{Candidate, CandidateKind, Candidates, Endpoint};
+pub use candidate::{Candidate, CandidateKind, Candidates, Endpoint, InvalidEndpoint};
 pub use external::{ExternalPeer, ExternalPeers, ExternalSessions};
 pub use nat_class::NatClass;
 pub use paths::{MappedPort, PathDetail, PathKind, PathReport, Unrouted, trusts_lan};
 pub use peer_report::{DEFAULT_PEER, PathState, PeerReport, PeerReports};
 pub use punch::{Punch, PunchStep, Punches};
-pub use route::{Route, Routes, relays};
+pub use route::{InvalidRoute, Route, Routes, relays};
 
 /// The most bytes of an annotation that is read. Kubernetes allows 256 KiB for all annotations of an object together.
 pub const MAX_TEXT: usize = 64 * 1024;

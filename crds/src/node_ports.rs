@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use crate::host_ports::Port;
+use crate::host_ports::{InvalidPort, Port};
 use crate::names;
 
 /// Annotation of a LoadBalancer Service, by the user: an empty value opens its node ports to all clients. Otherwise
@@ -55,7 +55,7 @@ pub fn missing_annotation(service: &Service) -> Option<String> {
 }
 
 /// The entries of a value of [`ANNOTATION_ALLOCATED`], or why one cannot be read.
-pub fn parse(text: &str) -> impl Iterator<Item = Result<Port, String>> {
+pub fn parse(text: &str) -> impl Iterator<Item = Result<Port, InvalidPort>> {
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     entries.map(|entry| Port::try_from(entry.to_owned()))
 }

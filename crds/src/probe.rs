@@ -75,7 +75,7 @@ pub struct Probe {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<ProbeFailure>,
     /// Whether it failed before a packet was sent, because the node could not set up the network of a pod to send it
-    /// from. Agents up to 0.3.0 do not set this.
+    /// from.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsent: bool,
 }

@@ -107,11 +107,7 @@ fn right_objects_are_taken() {
 fn a_config_needs_no_field() {
     let spec = &schema(&VipConfig::crd())["properties"]["spec"];
     assert_eq!(spec["required"], Value::Null);
-    assert_eq!(
-        spec["properties"]["clusterCIDRs"]["default"],
-        json!([]),
-        "agents up to 0.3.0 require the field"
-    );
+    assert_eq!(spec["properties"]["clusterCIDRs"]["default"], json!([]));
     let objects = [set(&config(), "/spec", json!({})), set(&config(), "/spec/clusterCIDRs", json!([]))];
     let [least, full]: [VipConfig; 2] = objects.map(|one| serde_json::from_value(one).unwrap());
     assert_eq!(least.spec, full.spec);

@@ -39,7 +39,7 @@ impl Configuration {
             addresses: peer.addresses().map(IpNet::from).collect(),
             dns: dns.into_iter().filter(is_usable).collect(),
             relay: status.relay_public_key.parse().ok().context("the relay's public key is malformed")?,
-            endpoint: status.endpoint.parse().map_err(|error: String| anyhow!(error))?,
+            endpoint: status.endpoint.parse()?,
             allowed_ips: pods.chain(services).filter(|network| is_usable(&network.addr())).collect(),
         })
     }

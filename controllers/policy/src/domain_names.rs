@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
-use litek8s_crds::client_address::agent_release;
+use litek8s_crds::client_address::has_standalone_agent;
 
 use crate::Problem;
 
@@ -18,11 +18,10 @@ const DNS_READY: &str = "DNSReady";
 pub(crate) fn obstacle(node: &Node) -> Option<&'static str> {
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let answers = conditions.any(|condition| condition.type_ == DNS_READY && condition.status == "True");
-    match agent_release(node) {
-        None => Some("it runs a kubelet, so litek8s does not see its pods' DNS queries"),
-        Some(_) if !answers => Some("it does not answer its pods' DNS queries (see its condition DNSReady)"),
-        Some(_) => None,
+    if !has_standalone_agent(node) {
+        return Some("it runs a kubelet, so litek8s does not see its pods' DNS queries");
     }
+    (!answers).then_some("it does not answer its pods' DNS queries (see its condition DNSReady)")
 }
 
 /// The problem of a policy with domain names that selects pods on these nodes.

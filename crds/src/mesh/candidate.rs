@@ -109,7 +109,7 @@ impl FromStr for Candidates {
 
     fn from_str(text: &str) -> Result<Self, Unreadable> {
         if !text.starts_with('[') || text.parse::<SocketAddr>().is_ok() {
-            let endpoint = text.parse().map_err(Unreadable::new)?;
+            let endpoint = text.parse::<Endpoint>().map_err(|error| Unreadable::new(error.to_string()))?;
             return Ok(Self(vec![Candidate { kind: CandidateKind::Announced, endpoint }]));
         }
         let listed: Vec<Candidate> = read(text)?;
@@ -132,11 +132,16 @@ impl fmt::Display for Endpoint {
     }
 }
 
-impl FromStr for Endpoint {
-    type Err = String;
+/// A text that is not an [`Endpoint`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:.80?} is not an address:port or name:port")]
+pub struct InvalidEndpoint(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || format!("{text:.80?} is not an address:port or name:port");
+impl FromStr for Endpoint {
+    type Err = InvalidEndpoint;
+
+    fn from_str(text: &str) -> Result<Self, InvalidEndpoint> {
+        let refused = || InvalidEndpoint(text.to_owned());
         if let Ok(address) = text.parse::<SocketAddr>() {
             let ip = address.ip();
             let usable = address.port() != 0 && !ip.is_unspecified() && !ip.is_multicast();
@@ -164,9 +169,9 @@ fn names_a_host(host: &str) -> bool {
 }
 
 impl TryFrom<String> for Endpoint {
-    type Error = String;
+    type Error = InvalidEndpoint;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidEndpoint> {
         text.parse()
     }
 }

@@ -1,8 +1,7 @@
 //! The kind and quality of a node's paths: the annotation
 //! [`ANNOTATION_WIREGUARD_PATHS`](crate::names::ANNOTATION_WIREGUARD_PATHS).
 //!
-//! Agents up to 0.3.0 do not write it, so its presence also shows that a node supports plain routing, the relay over TLS
-//! and devices on its LAN. Unknown fields are ignored, so that later releases can add some.
+//! Unknown fields are ignored, so that later releases can add some.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -102,15 +102,20 @@ impl fmt::Display for Route {
     }
 }
 
-impl TryFrom<String> for Route {
-    type Error = String;
+/// A text that is not a [`Route`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:.80?} is not a route: expected direct, via <relay> or unreachable")]
+pub struct InvalidRoute(String);
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for Route {
+    type Error = InvalidRoute;
+
+    fn try_from(text: String) -> Result<Self, InvalidRoute> {
         match (text.as_str(), text.strip_prefix("via ")) {
             ("direct", _) => Ok(Self::Direct),
             ("unreachable", _) => Ok(Self::Unreachable),
             (_, Some(relay)) if relay != DEFAULT_PEER && names_a_node(relay) => Ok(Self::Via(relay.into())),
-            _ => Err(format!("{text:.80?} is not a route: expected direct, via <relay> or unreachable")),
+            _ => Err(InvalidRoute(text)),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_crds::client_address::{ANNOTATION_TUNNEL, TunnelReport, agent_release};
+use litek8s_crds::client_address::{ANNOTATION_TUNNEL, TunnelReport, has_standalone_agent};
 use litek8s_crds::names::{ANNOTATION_WIREGUARD_PATHS, ANNOTATION_WIREGUARD_PUBLIC_KEY};
 use litek8s_plan::mesh::{is_private, pod_side};
 use serde::{Deserialize, Serialize};
@@ -98,7 +98,7 @@ impl NodeInfo {
             addresses,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned(),
             kubelet_port: kubelet_port(node),
-            serves_devices: agent_release(node).is_some()
+            serves_devices: has_standalone_agent(node)
                 && node.annotations().contains_key(ANNOTATION_WIREGUARD_PATHS),
             has_tunnel_problem: report.as_ref().is_some_and(|report| report.problem.is_some()),
             tunnel: match report {

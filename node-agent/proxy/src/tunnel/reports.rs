@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::topology::{Nodes, TunnelState};
 
-/// How long a report outlasts its boot. After that the node is taken to run an earlier release.
+/// How long a report outlasts its boot. After that the node is taken to have no tunnel.
 pub(super) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// By node: the machine's addresses, and when they expire.

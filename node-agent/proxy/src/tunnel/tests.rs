@@ -73,8 +73,6 @@ fn a_report_outlasts_its_boot_without_a_limit_if_the_agent_has_the_tunnel() {
         (litek8s_client::KUBELET_VERSION, failed, false),
         ("v1.38.0+0.10.1-litek8s", made, true),
         ("v1.40.0+1.0.0-rc.1-litek8s", made, true),
-        ("v1.37.0+0.2.0-litek8s", made, false),
-        ("v0.1.0-litek8s", made, false),
         ("v1.34.1+k3s1", made, false),
     ] {
         let mut node = node("there", &[], report);
