@@ -99,12 +99,12 @@ debian_packages() {
 		buildah buildah
 		chromium chromium
 		dbus-daemon dbus-daemon
-		faketime faketime
 		slirp4netns slirp4netns
 	END
     [[ $1 != short && $1 != test ]] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
+		faketime faketime
 		/usr/lib/cni/bridge containernetworking-plugins
 		iptables iptables
 		openssl openssl

@@ -29,7 +29,7 @@ enum Action {
     /// Back up now, and wait for the result
     Run(run::Run),
     /// Show the complete backups in the repository
-    #[command(alias = "ls", hide = true)]
+    #[command(visible_alias = "ls")]
     List(list::List),
     /// Check the repository for damage. Backups cannot run during the check
     Check {

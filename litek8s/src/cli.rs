@@ -153,7 +153,6 @@ pub(crate) enum Vip {
         undo: bool,
     },
     /// Show problems and risks of virtual IPs and gateways on all nodes
-    #[command(hide = true)]
     Doctor(litek8s_doctor::inspect::Doctor),
     /// Show the kernel changes that this machine's agent would make now
     #[cfg(target_os = "linux")]

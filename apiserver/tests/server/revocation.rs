@@ -51,14 +51,20 @@ async fn link(address: &str, ca: &str, identity: &Identity) -> Option<TlsStream<
     let mut stream = tls.api.connect(host, stream).await.ok()?;
     // A link replaces an earlier one with the same ID.
     let id = stream.get_ref().0.local_addr().unwrap().port();
-    for message in [json!({"link": {"from": id, "path": "direct"}}), json!("paths")] {
-        let text = format!("{LINK_PREFIX}{message}");
-        let length = u32::try_from(text.len()).unwrap().to_be_bytes();
-        stream.write_all(&[&length[..], &[0; 8], text.as_bytes()].concat()).await.ok()?;
+    let opening =
+        format!("{LINK_PREFIX}{}", json!({"link": {"from": id, "path": "direct", "compact": true}}));
+    let length = u32::try_from(opening.len()).unwrap().to_be_bytes();
+    stream.write_all(&[&length[..], &[0; 8], opening.as_bytes()].concat()).await.ok()?;
+    // From here on, a frame begins with three numbers in LEB128: its ID, the shared bytes and its length.
+    let call = format!("{LINK_PREFIX}{}", json!("paths"));
+    stream.write_all(&[&[0, 0, u8::try_from(call.len()).unwrap()], call.as_bytes()].concat()).await.ok()?;
+    let mut numbers = 0;
+    while numbers < 3 {
+        numbers += u8::from(stream.read_u8().await.ok()? < 0x80);
     }
-    let mut answer = vec![0; 8 + usize::try_from(stream.read_u32().await.ok()?).unwrap()];
-    stream.read_exact(&mut answer).await.ok()?;
-    answer[8..].starts_with(LINK_PREFIX.as_bytes()).then_some(stream)
+    let mut beginning = [0; LINK_PREFIX.len()];
+    stream.read_exact(&mut beginning).await.ok()?;
+    (beginning == LINK_PREFIX.as_bytes()).then_some(stream)
 }
 
 async fn remove(admin: &Client, name: &str) {

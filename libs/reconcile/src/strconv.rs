@@ -1,5 +1,8 @@
 //! Strings as Go's `strconv` writes them, for messages and files that must equal those of Kubernetes.
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
+
 /// A string in double quotes with the escapes of Go's `%q`.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
@@ -24,9 +27,10 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// Go's `unicode.IsPrint` beyond ASCII. Rust escapes the same characters, unless they begin a string.
+/// Go's `unicode.IsPrint` beyond ASCII: letters, marks, numbers, punctuation and symbols.
 fn is_printable(c: char) -> bool {
-    format!(" {c}").escape_debug().count() == 2
+    let unprintable = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
+    !unprintable.contains(CodePointMapData::<GeneralCategory>::new().get(c))
 }
 
 #[cfg(test)]
