@@ -124,8 +124,7 @@ mod tests {
     #[test]
     fn what_vips_need_is_missed_only_where_they_are_used() {
         let check = |in_use| {
-            let mut vips = VipDiagnosis::default();
-            vips.in_use = in_use;
+            let mut vips = VipDiagnosis { in_use, ..VipDiagnosis::default() };
             vips.findings.push(Finding::new(
                 Severity::Error,
                 Area::Vips,

@@ -47,10 +47,11 @@ impl KernelFeatures {
         if context.mode == Mode::BesideKubelet {
             return None;
         }
-        let mut duties = NodeDuties::default();
-        duties.pods = context.components.pods.runtime != RuntimeOption::None;
-        duties.services = context.components.proxy.service_proxy;
-        duties.mesh = context.options.mesh.unwrap_or(true);
+        let duties = NodeDuties {
+            pods: context.components.pods.runtime != RuntimeOption::None,
+            services: context.components.proxy.service_proxy,
+            mesh: context.options.mesh.unwrap_or(true),
+        };
 
         let (sender, outcome) = watch::channel(None);
         let (client, latest) = (context.client.clone(), outcome.clone());

@@ -138,12 +138,9 @@ pub struct HostOptions {
 impl ComponentOptions {
     /// These pods, with every other component switched off.
     pub fn only(pods: PodOptions) -> Self {
-        let mut proxy = ProxyOptions::default();
-        proxy.service_proxy = false;
-        let mut dns = DnsOptions::default();
-        dns.dns = false;
-        let mut policy = PolicyOptions::default();
-        policy.policy = Some(false);
+        let proxy = ProxyOptions { service_proxy: false, ..ProxyOptions::default() };
+        let dns = DnsOptions { dns: false, ..DnsOptions::default() };
+        let policy = PolicyOptions { policy: Some(false) };
         Self {
             saved_state_expiry: None,
             node: node::NodeOptions::default(),

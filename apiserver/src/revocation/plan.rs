@@ -112,8 +112,7 @@ mod tests {
 
     #[test]
     fn all_keys_are_replaced_on_request() {
-        let mut request = Request::default();
-        request.all_keys = true;
+        let request = Request { all_keys: true, ..Request::default() };
         let begins =
             |last: &Revocation, found: &[Found]| plan(Some(last), &request, found).unwrap().begun == 0;
         let mut last = begun(node("a", Some("1")), Stage::Done);

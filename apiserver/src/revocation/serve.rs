@@ -71,10 +71,11 @@ fn check(api: &Api, view: &View, request: &Request) -> Result<(), Failure> {
 
 fn report(view: &View, revocation: Revocation) -> Report {
     let is_running = revocation.begun > 0 && revocation.stage != Stage::Done;
-    let mut report = Report::default();
-    report.waiting = progress::RECORD.read(view).remove(progress::WAITING).filter(|_| is_running);
-    report.secrets =
-        if revocation.all_keys { exposure::all_secrets(view) } else { revocation.secrets.clone() };
+    let mut report = Report {
+        waiting: progress::RECORD.read(view).remove(progress::WAITING).filter(|_| is_running),
+        secrets: if revocation.all_keys { exposure::all_secrets(view) } else { revocation.secrets.clone() },
+        ..Report::default()
+    };
     if revocation.retired > 0 {
         report.unconfirmed = progress::nodes_before(view, revocation.retired);
     }

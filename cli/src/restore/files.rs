@@ -133,15 +133,11 @@ impl Selection<'_> {
 
 fn line(entry: &Entry) -> String {
     let time = entry.modified.as_ref().map(|time| format!("{:.0}", time.0)).unwrap_or_default();
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "a later release may know more kinds of special files"
-    )]
     let (size, mark) = match entry.kind {
         Kind::File => (describe_size(entry.size), ""),
         Kind::Directory => ("-".to_owned(), "/"),
         Kind::Link => ("link".to_owned(), ""),
-        _ => ("special".to_owned(), ""),
+        Kind::Special => ("special".to_owned(), ""),
     };
     format!("{time:20} {size:>11}   {}{mark}", entry.path)
 }

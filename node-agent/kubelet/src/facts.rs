@@ -119,13 +119,16 @@ fn of_launch(
     let probed =
         probes.into_iter().flatten().filter_map(|probe| probe.exec.as_ref()?.command.as_ref()?.first());
     let short = |name: &String| name.chars().take(MAX_NAME).collect();
-    let mut facts = ContainerFacts::default();
-    facts.program = short(program);
-    facts.fault = files.start_fault();
-    facts.hidden_paths = files.hidden_paths().iter().map(short).collect();
-    facts.missing_probe_programs =
-        probed.filter(|name| !name.contains("$(") && files.lacks(name)).map(short).collect();
-    facts
+    ContainerFacts {
+        program: short(program),
+        fault: files.start_fault(),
+        hidden_paths: files.hidden_paths().iter().map(short).collect(),
+        missing_probe_programs: probed
+            .filter(|name| !name.contains("$(") && files.lacks(name))
+            .map(short)
+            .collect(),
+        ..ContainerFacts::default()
+    }
 }
 
 fn source_of(pod: &Pod, volume: &str) -> Option<Reference> {

@@ -6,6 +6,9 @@
 //! # Reasons: Nodes
 //!
 //! - `SecretsKeyReplaced`: Event for a node that made a new key for the Secrets that it saves.
+//! - `ServerKey`, `Tpm`, `KeyOnDisk`: The key of the node's saved Secrets is its server's, is sealed by a TPM, or is
+//!   on its disk.
+//! - `NotSaved`, `KeyUnavailable`: The node saves no Secrets, or cannot get their key.
 
 mod cipher;
 mod file;

@@ -14,12 +14,13 @@ fn report(plan: &Plan<'_>, placed: &Placed<'_>, failures: &Failures) -> GatewayO
     let gateway = placed.gateway;
     let pods: Vec<_> =
         plan.local.pods.values().filter(|pod| gateway.spec.is_client(&pod.namespace, &pod.labels)).collect();
-    let mut clients = ClientsOnNode::default();
-    clients.generation = gateway.generation;
-    clients.count = pods.len();
-    clients.beside_kubelet = plan.host.beside_kubelet;
-    clients.bypass = failures.ruleset.clone().or_else(|| bypass(plan, placed, &pods));
-    clients.impaired = failures.other.clone().or_else(|| impairment(plan, placed));
+    let clients = ClientsOnNode {
+        generation: gateway.generation,
+        count: pods.len(),
+        beside_kubelet: plan.host.beside_kubelet,
+        bypass: failures.ruleset.clone().or_else(|| bypass(plan, placed, &pods)),
+        impaired: failures.other.clone().or_else(|| impairment(plan, placed)),
+    };
 
     let mut report = GatewayOnNode { clients: Some(clients), ..GatewayOnNode::default() };
     report.refused = gateway.refused.clone().or_else(|| failures.ruleset.clone());

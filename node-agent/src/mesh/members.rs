@@ -205,12 +205,11 @@ impl Nodes {
 
     /// What matters for the choice of paths. Beside a kubelet, an agent neither routes plainly nor relays over TLS.
     pub(crate) fn path_facts(&self, is_standalone: bool) -> PathFacts {
-        let mut facts = PathFacts::default();
-        facts.reports =
-            self.iter().filter_map(|node| Some((node.name.clone(), node.paths.clone()?))).collect();
-        facts.servers = self.names(|node| is_standalone && node.server);
-        facts.trusted = self.names(|node| is_standalone && node.trusts_lan);
-        facts
+        PathFacts {
+            reports: self.iter().filter_map(|node| Some((node.name.clone(), node.paths.clone()?))).collect(),
+            servers: self.names(|node| is_standalone && node.server),
+            trusted: self.names(|node| is_standalone && node.trusts_lan),
+        }
     }
 
     /// The pod networks of the nodes that are in the mesh.

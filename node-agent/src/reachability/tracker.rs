@@ -157,11 +157,11 @@ impl Tracker {
         let list = |nodes: BTreeSet<&str>| {
             (nodes.len() <= MAX_REPORTED).then(|| nodes.into_iter().map(str::to_owned).collect())
         };
-        let mut report = PeerReport::default();
-        report.unreachable = list(peers(|state| state != PeerState::Reachable));
-        report.absent = list(peers(|state| state == PeerState::Absent));
-        report.on_lan = list(self.lan.monitored());
-        report
+        PeerReport {
+            unreachable: list(peers(|state| state != PeerState::Reachable)),
+            absent: list(peers(|state| state == PeerState::Absent)),
+            on_lan: list(self.lan.monitored()),
+        }
     }
 
     pub(super) fn saved(&self) -> Saved {

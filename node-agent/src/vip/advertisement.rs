@@ -44,11 +44,11 @@ impl Advertisement {
     }
 
     pub(crate) fn attributes(&self) -> Attributes {
-        let mut attributes = Attributes::default();
-        attributes.metric = self.metric;
-        attributes.local_preference = self.local_preference;
-        attributes.communities = self.communities.iter().filter_map(|text| Community::parse(text)).collect();
-        attributes
+        Attributes {
+            metric: self.metric,
+            local_preference: self.local_preference,
+            communities: self.communities.iter().filter_map(|text| Community::parse(text)).collect(),
+        }
     }
 }
 

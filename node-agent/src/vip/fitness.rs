@@ -62,11 +62,12 @@ pub(crate) fn says(node: &Node<'_>) -> AgentReport {
         .filter_map(|(&network, &interface)| Some((network.to_owned(), unserved(node, network, interface)?)));
     let findings: BTreeSet<Finding> =
         node.bypass.cloned().into_iter().chain(findings(node)).take(MOST).collect();
-    let mut report = AgentReport::default();
-    report.unavailable_networks = Some(networks.take(MOST).collect());
-    report.findings = Some(findings.into_iter().collect());
-    report.attachments = Some(node.attachments.clone().into_iter().take(MOST).collect());
-    report
+    AgentReport {
+        unavailable_networks: Some(networks.take(MOST).collect()),
+        findings: Some(findings.into_iter().collect()),
+        attachments: Some(node.attachments.clone().into_iter().take(MOST).collect()),
+        ..AgentReport::default()
+    }
 }
 
 /// Whether a VipNetwork has IPv4 clients beyond its router. The reverse path filter drops no others.

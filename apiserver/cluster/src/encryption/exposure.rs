@@ -1,10 +1,4 @@
 //! Where each node's key is, as its agent reports in the Node's condition `SecretsEncrypted`.
-//!
-//! # Reasons: Nodes
-//!
-//! - `ServerKey`, `Tpm`, `KeyOnDisk`: The key of the node's saved Secrets is its server's, is sealed by a TPM, or is
-//!   on its disk.
-//! - `NotSaved`, `KeyUnavailable`: The node saves no Secrets, or cannot get their key.
 
 use litek8s_store::{GroupResource, View};
 use serde::{Deserialize, Serialize};

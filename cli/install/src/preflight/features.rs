@@ -12,10 +12,11 @@ pub(super) fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
     if service.state_dir.is_none() {
         return Vec::new();
     }
-    let mut duties = NodeDuties::default();
-    duties.pods = service.runtime.is_some();
-    duties.services = service.has_service_proxy;
-    duties.mesh = service.wireguard_port.is_some();
+    let duties = NodeDuties {
+        pods: service.runtime.is_some(),
+        services: service.has_service_proxy,
+        mesh: service.wireguard_port.is_some(),
+    };
     match block_on(|| async move { Ok(kernel_gaps(duties).await?) }) {
         Ok(gaps) => gaps.into_iter().map(|gap| judge(machine, gap, plan.is_established())).collect(),
         Err(error) => vec![Check::Kernel.warns(

@@ -44,8 +44,7 @@ mod tests {
 
     fn topology(name: &str) -> Topology {
         let (member, name) = name.split_once('=').unwrap();
-        let mut naming = Naming::default();
-        naming.home_network = "192.168.1.0/24".parse().ok();
+        let mut naming = Naming { home_network: "192.168.1.0/24".parse().ok(), ..Naming::default() };
         naming.node_names.push((member.to_owned(), name.to_owned()));
         Topology::new("demo".parse().unwrap(), Layout::homes()).with_naming(naming)
     }

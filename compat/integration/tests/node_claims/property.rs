@@ -139,8 +139,10 @@ fn plan(nodes: &[Value]) -> Desired {
         guarded: [GUARDED_POD.parse().unwrap()].into(),
         ..Facts::default()
     };
-    let mut filters = Filters::default();
-    filters.unconfirmed_nodes = unconfirmed(&nodes[0], ANNOTATION_GATEWAY_ADDRESSES);
+    let filters = Filters {
+        unconfirmed_nodes: unconfirmed(&nodes[0], ANNOTATION_GATEWAY_ADDRESSES),
+        ..Filters::default()
+    };
     let mut desired = litek8s_plan::Plan::compile(&facts, &filters).desired;
     // That set has the writer's own address, which is reached without an egress VIP.
     desired.nft.as_mut().unwrap().sets.retain(|name, _| !name.starts_with("cluster-networks"));

@@ -170,8 +170,7 @@ impl Restic {
 
     fn remaining_damage(&self) -> Result<Option<Damage>, Failure> {
         let Some(found) = self.examine(None, &|_| {})? else { return Ok(None) };
-        let mut damage = Damage::default();
-        damage.message = found.failure.message;
+        let mut damage = Damage { message: found.failure.message, ..Damage::default() };
         let ids: Vec<String> = self.snapshots()?.into_iter().map(|snapshot| snapshot.id).collect();
         for ids in ids.chunks(MAX_IDS) {
             self.find_incomplete(ids, &mut damage.snapshots)?;

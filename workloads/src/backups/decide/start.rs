@@ -94,11 +94,14 @@ impl Pass<'_> {
     /// With invalid settings the tasks are left pending, and then fail for that obstacle.
     pub(super) fn start(&mut self, parts: &[Part], node: &str, phase: &str, task: wire::Task) {
         let job = self.settings.as_ref().ok().map(|settings| {
-            let mut job = Job::default();
-            // Storing a decision raises the revision. The time tells restores of one snapshot apart.
-            job.id =
-                format!("leader-{}-{}-{}", self.now.as_second(), self.view.revision(), self.starts.len());
-            (job.node, job.phase, job.start_time) = (node.to_owned(), phase.to_owned(), Some(Time(self.now)));
+            let job = Job {
+                // Storing a decision raises the revision. The time tells restores of one snapshot apart.
+                id: format!("leader-{}-{}-{}", self.now.as_second(), self.view.revision(), self.starts.len()),
+                node: node.to_owned(),
+                phase: phase.to_owned(),
+                start_time: Some(Time(self.now)),
+                ..Job::default()
+            };
             let mut request = wire::Job::new(settings.repository.clone(), task);
             request.upload_limit = settings.upload_limit;
             self.starts.insert(

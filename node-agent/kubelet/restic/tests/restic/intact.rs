@@ -47,8 +47,7 @@ fn a_selection_is_literal_and_damage_costs_only_the_affected_files() {
 
     // A repair takes the damaged blob out of the index.
     let (folder, originals) = (fixture.path("repository"), fixture.path("damaged"));
-    let mut repair = Repair::default();
-    repair.read_data = Some("100%".to_owned());
+    let repair = Repair { read_data: Some("100%".to_owned()), ..Repair::default() };
     fixture.restic.repair(&repair, Some(&folder), &originals, &|_| ()).unwrap();
     assert_eq!(restore(&fixture, &snapshot, &[""]), expected);
 }

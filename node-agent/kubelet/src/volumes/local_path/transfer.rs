@@ -137,11 +137,12 @@ pub(crate) fn is_volume(store: &Store, entry: &Path) -> bool {
 }
 
 pub(super) fn progress(counters: &Counters) -> Progress {
-    let mut progress = Progress::default();
-    progress.total_bytes = counters.total.load(Ordering::Relaxed);
-    progress.copied_bytes = counters.copied.load(Ordering::Relaxed);
-    progress.verified_bytes = counters.verified.load(Ordering::Relaxed);
-    progress
+    Progress {
+        total_bytes: counters.total.load(Ordering::Relaxed),
+        copied_bytes: counters.copied.load(Ordering::Relaxed),
+        verified_bytes: counters.verified.load(Ordering::Relaxed),
+        ..Progress::default()
+    }
 }
 
 /// Lines of [`Progress`], up to that with the result.
