@@ -12,7 +12,7 @@ far_client=198.51.100.1 # behind the router, on neither of the nodes' networks
 patience=60             # seconds any one condition may take
 
 binary=${LITEK8S_BIN:-}
-[ -n "$binary" ] || say "on two cores the first run takes about UP_MINUTES minutes, nearly all of them for the build"
+[ -n "$binary" ] || say "on two cores the first run takes about 12 minutes, nearly all of them for the build"
 scripts/tools.sh up --plan
 if [ -n "$binary" ]; then
     scripts/tools.sh up
