@@ -39,7 +39,7 @@ ARROWS = {
     "lab": "client codec command crds daemon dev install kernel",
     "lb": "daemon reconcile",
     "litek8s": "api-vip apiserver cli cluster cluster-file command controllers crds daemon dev doctor install "
-    "lab lb machinery manifests migrate monitoring node-agent notify runtime web",
+    "lab lb machinery manifests migrate monitoring node-agent notify plan runtime web",
     "liveness": "crds protocol reconcile",
     "machinery": "reconcile",
     "manifests": "client daemon machinery",

@@ -80,11 +80,15 @@ fn ports(listeners: &[SocketAddr], options: &Options) -> Vec<u16> {
 fn ports_at_vip(server: &Server, node: Option<&agent::Options>) -> OpenPorts {
     let (vips, servers) = (server.options().1.api_vip, &server.api().servers);
     let covers = |ip: IpAddr| ip.is_unspecified() || vips.addresses().any(|vip| vip == ip);
-    let raft = servers.peers().and(servers.raft_address().parse::<SocketAddr>().ok());
+    let raft = servers.raft_address().parse::<SocketAddr>().ok();
     OpenPorts {
         api: server.addresses().iter().filter(|at| covers(at.ip())).map(SocketAddr::port).collect(),
         raft: raft.map(|address| address.port()),
-        wireguard: node.filter(|node| node.mesh != Some(false)).map(|node| node.wireguard_port),
+        wireguard: match node {
+            Some(node) => (node.mesh != Some(false)).then_some(node.wireguard_port),
+            // The machine's agent may be a process of its own.
+            None => Some(litek8s_plan::mesh::DEFAULT_PORT),
+        },
     }
 }
 
