@@ -16,7 +16,7 @@ tier=${1:-short}
 tools=test
 if [ "$tier" = short ]; then
     tools=short
-    say "on two cores this takes about 35 minutes, or 23 after \`make up\`"
+    say "on two cores this takes about 32 minutes, or 20 after \`make up\`"
     scripts/tools.sh "$tools" --plan
 fi
 scripts/tools.sh build
