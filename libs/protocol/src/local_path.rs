@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod inventory;
+pub mod standby;
 pub mod transfer;
 
 use std::path::Path;
