@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use litek8s_podspec::{Labels, Resources};
 use litek8s_protocol::local_path;
 use litek8s_protocol::local_path::inventory::{GENERATION_PREFIX, Inventory};
+use litek8s_protocol::local_path::space::Space;
 
 use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
 use crate::{Key, Kind, Reference};
@@ -36,6 +37,8 @@ pub(crate) struct NodeInfo {
     /// Sizes in bytes, by each name of an image.
     pub(crate) images: BTreeMap<String, i64>,
     pub(crate) local_path: LocalPathState,
+    /// The room for `local-path` volumes. It changes no filter's answer, and gives the binder nothing to do.
+    pub(crate) space: Space,
 }
 
 /// The annotations of [`local_path`] on a Node.
@@ -70,6 +73,7 @@ impl NodeInfo {
             let size = image.size_bytes.unwrap_or(0).max(0);
             image.names.into_iter().flatten().map(move |name| (name, size))
         });
+        let annotations = node.metadata.annotations.unwrap_or_default();
         let metadata = ObjectMeta {
             name: Some(key.name.to_string()),
             labels: node.metadata.labels,
@@ -87,7 +91,8 @@ impl NodeInfo {
             lacks_runtime: conditions.any(|it| it.type_ == RUNTIME_READY && it.status == "False"),
             allocatable: Resources::from_list(status.allocatable.as_ref()),
             images: images.collect(),
-            local_path: LocalPathState::new(&node.metadata.annotations.unwrap_or_default()),
+            local_path: LocalPathState::new(&annotations),
+            space: Space::of(&annotations),
         }
     }
 

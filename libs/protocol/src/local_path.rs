@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod inventory;
+pub mod space;
 pub mod standby;
 pub mod transfer;
 
