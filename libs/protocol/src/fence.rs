@@ -12,6 +12,8 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::jiff::Timestamp;
+use litek8s_podspec::Labels;
 
 /// Annotation of a Pod, by the user: with `true` it is fenced, so that it can fail over with its volume.
 pub const ANNOTATION_FENCE: &str = "litek8s.dev/fence";
@@ -21,6 +23,8 @@ pub const CONDITION_FENCED: &str = "litek8s.dev/Fenced";
 /// The namespace of the nodes' Leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// Annotation of a node's Lease, by the node: another value in each renewal for its fenced pods.
+///
+/// It begins with the time by the node's clock.
 pub const ANNOTATION_RENEWAL: &str = "litek8s.dev/fence-renewal";
 /// Annotation of a node's Lease, by the leader: the UIDs, separated by commas, of the pods that must never run again.
 pub const ANNOTATION_RELEASED: &str = "litek8s.dev/released-pods";
@@ -65,4 +69,10 @@ pub fn is_in_force(pod: &Pod) -> bool {
 /// The UIDs in the value of [`ANNOTATION_RELEASED`].
 pub fn released(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').filter(|uid| !uid.is_empty())
+}
+
+/// From the annotations of a node's Lease: when the node sent its last stored renewal, by its own clock. `renewTime` can
+/// be older, because a renewal does not change it.
+pub fn last_renewal(annotations: &Labels) -> Option<Timestamp> {
+    annotations.get(ANNOTATION_RENEWAL)?.split(' ').next()?.parse().ok()
 }

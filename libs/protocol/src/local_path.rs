@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod inventory;
+pub mod placement;
 pub mod space;
 pub mod standby;
 pub mod transfer;
@@ -74,15 +75,28 @@ pub fn entry(folder: &str, volume: &str, namespace: &str, claim: &str) -> String
 
 /// The entry of a copy from a backup, `FOLDER/VOLUME_NAMESPACE_CLAIM_restored-ID`. It lies beside the one that it replaces.
 pub fn restored_entry(folder: &str, volume: &str, namespace: &str, claim: &str, id: &str) -> String {
-    let (name, suffix) = (format!("{volume}_{namespace}_{claim}"), format!("_{RESTORED}{id}"));
+    suffixed_entry(folder, volume, namespace, claim, &format!("{RESTORED}{id}"))
+}
+
+/// The entry of a standby on a node where another copy has the volume's [`entry`], `FOLDER/VOLUME_NAMESPACE_CLAIM_NUMBER`.
+pub fn numbered_entry(folder: &str, volume: &str, namespace: &str, claim: &str, number: usize) -> String {
+    suffixed_entry(folder, volume, namespace, claim, &number.to_string())
+}
+
+fn suffixed_entry(folder: &str, volume: &str, namespace: &str, claim: &str, suffix: &str) -> String {
+    let (name, suffix) = (format!("{volume}_{namespace}_{claim}"), format!("_{suffix}"));
     let length = name.floor_char_boundary(MAX_FILE_NAME.saturating_sub(suffix.len()));
     format!("{}/{}{suffix}", folder.trim_end_matches('/'), &name[..length])
 }
 
 /// Whether a path is a [`restored_entry`].
 pub fn is_restored(entry: &str) -> bool {
-    let name = entry.rsplit('/').next().unwrap_or_default();
-    name.split('_').nth(3).is_some_and(|part| part.starts_with(RESTORED))
+    suffix_of(entry).is_some_and(|suffix| suffix.starts_with(RESTORED))
+}
+
+/// The fourth part of a [`restored_entry`] or a [`numbered_entry`].
+fn suffix_of(entry: &str) -> Option<&str> {
+    entry.rsplit('/').next()?.split('_').nth(3)
 }
 
 /// The volume whose [`entry`] a path is.

@@ -3,9 +3,12 @@
 //! | [`Step`] | the source | the target |
 //! | --- | --- | --- |
 //! | `Follow` | sends a round whenever something has changed | applies each round as a whole, or not at all |
-//! | `HandOver` | waits until no pod has the volumes, and sends a last round | then gives the copies their names |
+//! | `HandOver` | mounts the volumes for no new pod, waits until none has them, and sends a last round | then gives the copies their names |
 //! | `FailOver` | stops the pods, if it hears of it | takes no more rounds, and gives the copies their names |
-//! | `Discard` | does nothing | deletes the copies |
+//! | `Discard` | is not told | deletes the hidden copies, and never one that has its name |
+//!
+//! The server can take a `HandOver` or `FailOver` back by returning to `Follow`. Only a volume's next generation makes it
+//! final. The group keeps its name then, and the former target forgets its report.
 //!
 //! A node that has no assignment for a standby on its disk keeps it, because the server may have been restored.
 
@@ -31,7 +34,7 @@ pub struct Assignment {
     pub source: String,
     /// The node that keeps the standbys.
     pub target: String,
-    /// Sorted by name.
+    /// Sorted by name. The target deletes its hidden copy of a volume that has left the group.
     pub volumes: Vec<Member>,
     /// What to do.
     pub step: Step,
@@ -52,8 +55,11 @@ pub struct Member {
     /// The entry that the standby gets when it becomes the volume. Until then it is hidden in the same folder.
     pub target_path: String,
     /// Whether the target has the volume's previous directory at `target_path`, which a handover has just left. The target
-    /// then turns that into the standby, instead of copying everything.
+    /// then turns that into the standby, instead of copying everything, unless it knows a higher generation. This stays set
+    /// for the whole generation.
     pub is_returned: bool,
+    /// As in [`Status`](super::Status). With it, the source may fence the volume's pods.
+    pub max_loss_seconds: Option<u64>,
 }
 
 /// What the nodes are to do. The text of a step tells it from an earlier one of the same kind.
@@ -67,7 +73,7 @@ pub enum Step {
     HandOver(String),
     /// Names them as they are.
     FailOver(String),
-    /// Deletes them, and their report.
+    /// Deletes them. The report says so, and ends with the assignment.
     Discard,
 }
 
@@ -85,9 +91,9 @@ pub struct Report {
     pub is_idle: bool,
     /// Whether rounds are failing, or take so long that the standby falls further behind. `message` has the cause.
     pub is_behind: bool,
-    /// That cause, or how far the first copy is.
+    /// That cause, or how far the first copy or a long last round is. A switch whose report stands still is taken back.
     pub message: String,
-    /// The handover or failover for which the copies have got their names.
+    /// The handover or failover for which the copies have got their names, or `Discard` once they are deleted.
     pub done: Option<Step>,
 }
 
