@@ -61,6 +61,8 @@ mod saved_secrets;
 mod second_interface;
 #[path = "containers/shutdown.rs"]
 mod shutdown;
+#[path = "containers/standbys.rs"]
+mod standbys;
 #[path = "containers/streams.rs"]
 mod streams;
 #[path = "containers/usage.rs"]

@@ -51,14 +51,14 @@ async fn a_restored_server_serves_neither_old_nor_empty_data() -> Result<()> {
     cluster.passed()
 }
 
-fn save_server(cluster: &Cluster) -> Result<()> {
+pub(super) fn save_server(cluster: &Cluster) -> Result<()> {
     let data = cluster.lab.data_dir(&Member::Server).display().to_string();
     let server = cluster.kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"])?;
     save_snapshot(cluster, &server, &data)
 }
 
 /// Leaves the server stopped.
-fn restore_server(cluster: &Cluster) -> Result<()> {
+pub(super) fn restore_server(cluster: &Cluster) -> Result<()> {
     let data = cluster.lab.data_dir(&Member::Server).display().to_string();
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
     std::fs::rename(&data, format!("{data}.lost"))?;

@@ -1,4 +1,4 @@
-//! Volumes in a Btrfs subvolume, which has a device number of its own, but shares its space with the node's files.
+//! Volumes on Btrfs. A subvolume has a device number of its own, but shares its space with the node's files.
 
 use anyhow::{Result, ensure};
 use litek8s_compat::eventually;
@@ -8,7 +8,7 @@ use crate::containers::eviction::{
     DISK_PRESSURE, available, await_eviction, await_pressure, evicted, mount_disk_with, start,
 };
 use crate::containers::fast_writers::{check_database, start_database, with_claim};
-use crate::containers::{NODE, on_node};
+use crate::containers::{NODE, on_node, standbys};
 
 const DISK_BYTES: u64 = 3 << 30;
 
@@ -40,5 +40,15 @@ async fn a_claim_that_fills_a_subvolume_stops_only_its_own_pod() -> Result<()> {
     await_pressure(&cluster, DISK_PRESSURE, "False ")?;
     let evicted = evicted(&cluster.lab.log(Role::Agent, &NODE))?;
     ensure!(evicted == ["download"], "{evicted:?}");
+    cluster.passed()
+}
+
+#[tokio::test]
+async fn standbys_work_on_btrfs() -> Result<()> {
+    let cluster = super::cluster_of("btrfsstandby", 2).await?;
+    let mount = format!(
+        "modprobe btrfs; busybox truncate -s {DISK_BYTES} /run/image; mkfs.btrfs -q /run/image; mount -o loop /run/image $F"
+    );
+    standbys::survives_on(&cluster, &mount).await?;
     cluster.passed()
 }
