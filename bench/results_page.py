@@ -51,6 +51,7 @@ CHAPTERS = {
     ],
     "Storage": [
         ("Volumes", "volumes/volumes.py", "volumes"),
+        ("Standby copies", "volumes/standbys.py", "standbys"),
         ("Backups", "volumes/volume_backups.py", "backups"),
         ("Restores", "volumes/volume_restores.py", "restores"),
     ],

@@ -31,6 +31,7 @@ declare -A programs=(
     [scrape]=bench/pods/scrape.py
     [services]=bench/pods/services.py
     [size]=bench/endurance/size.py
+    [standbys]=bench/volumes/standbys.py
     [trusted-lan]=bench/pods/trusted_lan.py
     [volumes]=bench/volumes/volumes.py
 )

@@ -43,6 +43,7 @@ http {
     }
 }
 """
+POSTGRES_PROGRAMS = "postgres", "initdb", "psql", "pg_isready", "pgbench"
 POSTGRES_START = """#!/bin/sh
 set -e
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
@@ -108,7 +109,7 @@ RECIPES = {
         command=["start-postgres"],
         packages=["postgresql", r"postgresql-(client-)?\d+", "tzdata"],
         extra_packages=["sqlite3"],
-        programs=[f"usr/lib/postgresql/*/bin/{name}" for name in ("postgres", "initdb", "psql", "pg_isready")]
+        programs=[f"usr/lib/postgresql/*/bin/{name}" for name in POSTGRES_PROGRAMS]
         + [f"usr/lib/postgresql/*/lib/{name}.so" for name in ("plpgsql", "dict_snowball", "amcheck")]
         + ["usr/bin/sqlite3"],
         data=[

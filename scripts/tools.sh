@@ -211,6 +211,7 @@ debian_packages() {
 		qemu-aarch64 qemu-user
 	END
     [ "$1" != bench ] || have restic || missing+=(restic)
+    [ "$1" != long ] || have mkfs.xfs || missing+=(xfsprogs)
     [[ $1 != laptop && $1 != windows ]] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
@@ -774,7 +775,7 @@ bench | upstream)
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { reference_keepalived; gobgp; traefik; notification_receivers; python3 scripts/images.py csi nginx; }
+    [ "$1" != bench ] || { reference_keepalived; gobgp; traefik; notification_receivers; python3 scripts/images.py csi nginx postgres; }
     ;;
 esac
 say "the tools are in place"

@@ -1,7 +1,6 @@
 """`litek8s backup run` and plain `restic backup` take turns three times on a volume of 2 GB in 100 files, of which a
-pod keeps changing one. The repository is a local folder. The freeze looks at every file and compares each busy one, so
-more files, or a busy file that is not cached in memory, pause the pod for longer. The benchmark raises the freeze's
-limit from 10 s to 600 s.
+pod keeps changing one. The repository is a local folder. The freeze compares each busy file, so one that is not cached
+in memory pauses the pod for longer. The benchmark raises the freeze's limit from 10 s to 600 s.
 
 Each side makes a first backup into an empty repository, and then the next one. Our time is that of the whole command.
 The freeze is the one that the node reports. Memory is the peak of the agent's `RssAnon`, without restic. Two further
@@ -42,6 +41,15 @@ class Sample:
     frozen: float = 0
 
 
+def add_files(root: Path, count: int) -> None:
+    """Writes from the host, which is much faster than starting a program in the pod for each directory."""
+    for index in range(count):
+        directory = root / f"album-{index // 1000}" / f"day-{index // FILES_PER_DIRECTORY}"
+        if index % FILES_PER_DIRECTORY == 0:
+            directory.mkdir(parents=True)
+        (directory / f"photo-{index}").write_text(str(index % 100))
+
+
 class Backups:
     def __init__(self, node: Node, folder: Path) -> None:
         self._node, self._api, self._folder = node, PodApi(node.kubeconfig), folder
@@ -80,13 +88,7 @@ class Backups:
         self._node.kubectl("exec", claim, "--", "sh", "-ec", script)
 
     def add_files(self, claim: str, count: int) -> None:
-        """Writes from the host, which is much faster than starting a program in the pod for each directory."""
-        root = self._agent / "root" / self._path(claim).lstrip("/")
-        for index in range(count):
-            directory = root / f"album-{index // 1000}" / f"day-{index // FILES_PER_DIRECTORY}"
-            if index % FILES_PER_DIRECTORY == 0:
-                directory.mkdir(parents=True)
-            (directory / f"photo-{index}").write_text(str(index % 100))
+        add_files(self._agent / "root" / self._path(claim).lstrip("/"), count)
 
     def stop(self, claim: str) -> None:
         self._api.delete([claim])
