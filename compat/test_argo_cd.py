@@ -50,7 +50,8 @@ class Repository:
 
     def commit(self, version: str) -> str:
         """The counter names the version in its answers, and each version has a ConfigMap of its own."""
-        files = {path.name: path.read_text() for path in (ROOT / "docs/samples/tutorial").iterdir()}
+        samples = ROOT / "docs/samples/tutorial"
+        files = {name: (samples / name).read_text() for name in ("counter.yaml", "traefik.yaml", "vip.yaml")}
         page = (ROOT / "docs/tutorial.md").read_text()
         [files["ingress.yaml"]] = re.findall(r"<<EOF\n(apiVersion: \S+\nkind: Ingress\n.*?)EOF", page, re.DOTALL)
         metadata = {"name": version, "labels": {"version": version}}

@@ -156,6 +156,20 @@ def lose_the_disk(reader, blocks):
     fleet.kubectl("wait", "backupconfig/default", "--for=condition=Ready", "--timeout=2m")
 
 
+def lose_the_notes(reader: Reader, blocks: list[str]) -> None:
+    fleet, (protect, fail_over) = reader.cluster, blocks
+
+    def nodes() -> set[str]:
+        return {pod["spec"]["nodeName"] for pod in fleet.kubectl_get("pods", "--selector=app=notes")["items"]}
+
+    listed = reader.type(protect).splitlines()
+    assert any("notes" in line and all(node in line for node in HOME_NODES) for line in listed), "no standby is listed"
+    [first] = nodes()
+    fleet.set_power(first, on=False)
+    assert reader.type(fail_over).split()[-2:] == ["buy", "milk"], "the note is lost"
+    assert nodes() == HOME_NODES - {first}
+
+
 def add_readme(reader, at_home):
     """Each page's objects are applied over the other's. The README's stay, whose VipNetwork has no nodeSelector."""
     readme.examples_leave_no_finding(reader.cluster)
@@ -167,7 +181,7 @@ def add_readme(reader, at_home):
 
 def test(fleet, is_long):
     reader = Reader(fleet)
-    installed, application, published, at_home, unplugged, plugged_in, backed_up, lost = steps()
+    installed, application, published, at_home, unplugged, plugged_in, backed_up, lost, with_standby = steps()
     requests = list(filter(is_request, unplugged))
     install(reader, installed)
     reader.follow(application + published)
@@ -196,6 +210,7 @@ def test(fleet, is_long):
 
     reader.follow(backed_up)
     lose_the_disk(reader, lost)
+    lose_the_notes(reader, with_standby)
 
 
 def test_bad_days(cluster):

@@ -120,12 +120,15 @@ pub(super) async fn survives_on(cluster: &Cluster, mount: &str) -> Result<()> {
         on(cluster, &node, &format!("mkdir -p $F; {mount}"))?;
     }
     let app = Application::start(cluster, Kind::Files)?;
-    app.shell("cd /first; head -c 4000000 /dev/urandom >file; ln file same; ln -s file link; truncate -s 1G holes")?;
+    app.shell(
+        "cd /first; head -c 4000000 /dev/urandom >file; ln file same; ln -s file link; truncate -s 1G holes",
+    )?;
     app.annotate("litek8s.dev/standby=true")?;
     for node in [NODE_2, NODE_1] {
         ensure!(app.await_standby()? == node);
         app.shell("dd if=/dev/urandom of=/first/file bs=4k count=8 seek=100 conv=notrunc oflag=direct")?;
-        let describe = "cd /first; md5sum same; stat -c '%N %h %s' file link holes; test $(stat -c %b holes) = 0";
+        let describe =
+            "cd /first; md5sum same; stat -c '%N %h %s' file link holes; test $(stat -c %b holes) = 0";
         let files = app.shell(describe)?;
         app.move_to(&node)?;
         ensure!(app.shell(describe)? == files);

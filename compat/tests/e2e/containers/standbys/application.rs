@@ -57,7 +57,9 @@ impl<'a> Application<'a> {
             Kind::Files => ("files", "busybox"),
             Kind::Databases => ("databases", "postgres"),
         };
-        cluster.kubectl.apply(&include_str!("application.yaml").replace("KIND", kind).replace("IMAGE", image))?;
+        cluster
+            .kubectl
+            .apply(&include_str!("application.yaml").replace("KIND", kind).replace("IMAGE", image))?;
         let app = Self { cluster, kind, client: Client::start(&cluster.lab) };
         app.await_all_rows_on(&super::NODE_1)?;
         Ok(app)
@@ -72,7 +74,8 @@ impl<'a> Application<'a> {
     pub(super) fn protect(&self, max_loss: &str) -> Result<Member> {
         self.annotate("litek8s.dev/standby=true")?;
         self.annotate(&format!("litek8s.dev/standby-max-loss={max_loss}"))?;
-        let fence = json!({"spec": {"template": {"metadata": {"annotations": {"litek8s.dev/fence": "true"}}}}});
+        let fence =
+            json!({"spec": {"template": {"metadata": {"annotations": {"litek8s.dev/fence": "true"}}}}});
         self.cluster.kubectl.ok(&["patch", "deployment/app", "--patch", &fence.to_string()])?;
         self.await_fence()?;
         self.await_standby()
@@ -80,14 +83,20 @@ impl<'a> Application<'a> {
 
     pub(super) fn await_fence(&self) -> Result<()> {
         let reasons = r#"{.items[*].status.conditions[?(@.type=="litek8s.dev/Fenced")].reason}"#;
-        self.explained(self.cluster.api().within(TIMEOUT).await_value(&["pods", "-lapp=app"], reasons, "Lease"))
+        self.explained(self.cluster.api().within(TIMEOUT).await_value(
+            &["pods", "-lapp=app"],
+            reasons,
+            "Lease",
+        ))
     }
 
     pub(super) fn shell(&self, script: &str) -> Result<String> {
         let pod = self.cluster.api().await_that(&["pods", "-lapp=app"], "one running pod", |list| {
-            let is_running =
-                |pod: &&Value| pod["status"]["phase"] == "Running" && pod["metadata"]["deletionTimestamp"].is_null();
-            let pod = list["items"].as_array().into_iter().flatten().find(is_running).context("there is none")?;
+            let is_running = |pod: &&Value| {
+                pod["status"]["phase"] == "Running" && pod["metadata"]["deletionTimestamp"].is_null()
+            };
+            let pod =
+                list["items"].as_array().into_iter().flatten().find(is_running).context("there is none")?;
             Ok(pod["metadata"]["name"].as_str().context("it has no name")?.to_owned())
         })?;
         self.cluster.kubectl.ok(&["exec", &pod, "--", "sh", "-ec", script])
@@ -125,7 +134,10 @@ impl<'a> Application<'a> {
 
     /// Those of both volumes.
     pub(super) fn diverged(&self) -> Result<Vec<Diverged>> {
-        let lists = annotations::<Vec<Diverged>>(&self.cluster.api().get(&["pv"])?, "litek8s.dev/local-path-diverged")?;
+        let lists = annotations::<Vec<Diverged>>(
+            &self.cluster.api().get(&["pv"])?,
+            "litek8s.dev/local-path-diverged",
+        )?;
         Ok(lists.into_iter().flatten().collect())
     }
 
@@ -160,7 +172,10 @@ impl<'a> Application<'a> {
         let moment = self.forget_lost_rows(old)?;
         let acks = self.client.acks();
         let turns = Vec::from_iter(acks.iter().filter(|ack| ack.time >= moment).map(|ack| &ack.node));
-        ensure!(!turns.iter().skip_while(|node| ***node != new).any(|node| *node == old), "two writers: {turns:?}");
+        ensure!(
+            !turns.iter().skip_while(|node| ***node != new).any(|node| *node == old),
+            "two writers: {turns:?}"
+        );
         Ok(new)
     }
 
@@ -195,7 +210,8 @@ impl<'a> Application<'a> {
     fn missing(&self) -> Result<(Vec<Ack>, BTreeSet<u64>)> {
         let acks = self.client.acks().clone();
         // The pod's status can be behind its first row.
-        let output = within(TIMEOUT, "the rows", || self.shell(&format!("sh -e /scripts/{}-rows", self.kind)))?;
+        let output =
+            within(TIMEOUT, "the rows", || self.shell(&format!("sh -e /scripts/{}-rows", self.kind)))?;
         let rows = |line: &str| line.split_whitespace().map(str::parse).collect::<Result<BTreeSet<u64>, _>>();
         let (second, first) = output.split_once('\n').with_context(|| output.clone())?;
         let (second, first) = (rows(second)?, rows(first)?);

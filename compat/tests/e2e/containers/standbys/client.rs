@@ -44,7 +44,8 @@ impl Client {
     pub(super) fn start(lab: &Lab) -> Self {
         let shared = Arc::new(Shared::default());
         let spawn = |node: Member| {
-            let (shared, network) = (shared.clone(), Path::new("/run/netns").join(lab.topology().namespace(&node)));
+            let (shared, network) =
+                (shared.clone(), Path::new("/run/netns").join(lab.topology().namespace(&node)));
             thread::spawn(move || {
                 while !shared.is_stopped.load(Ordering::Relaxed) {
                     // Most nodes have no writer, and the faults end connections.

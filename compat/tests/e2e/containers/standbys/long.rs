@@ -66,7 +66,8 @@ async fn files_reach_the_standby(name: &str, count: usize) -> Result<()> {
     let app = with_standby(&cluster)?;
     app.shell(&format!("cd /first; mkdir $(seq 0 {})", DIRECTORIES - 1))?;
     app.await_standby()?;
-    let directory = cluster.api().value(&["pv"], r#"{.items[?(@.spec.claimRef.name=="first")].spec.local.path}"#)?;
+    let directory =
+        cluster.api().value(&["pv"], r#"{.items[?(@.spec.claimRef.name=="first")].spec.local.path}"#)?;
 
     cluster.lab.signal(Role::Agent, &NODE_1, Signal::SIGSTOP)?;
     for number in 0..count {

@@ -50,14 +50,18 @@ async fn a_standby_disk_that_hangs_blocks_nothing() -> Result<()> {
     let app = with_standby(&cluster)?;
     let frozen = cluster.lab.lossy_disk(&NODE_2).freeze()?;
     let since = Timestamp::now();
-    let status = app.await_status("a late standby", |status| ["Behind", "Unknown"].contains(&&*status.state))?;
+    let status =
+        app.await_status("a late standby", |status| ["Behind", "Unknown"].contains(&&*status.state))?;
     ensure!(status.moment < Some(since), "the disk has hung since {since}: {status:?}");
     app.await_writes()?;
     drop(frozen);
     app.await_standby()?;
     // The node takes no pods until its disk has answered for a while.
     let failure = r#"{.status.conditions[?(@.type=="litek8s.dev/DiskFailure")].status}"#;
-    cluster.api().within(TIMEOUT).await_text(&["node/node-2"], failure, "to end", |status| status != "True")?;
+    cluster
+        .api()
+        .within(TIMEOUT)
+        .await_text(&["node/node-2"], failure, "to end", |status| status != "True")?;
     app.move_to(&NODE_2)?;
     cluster.passed()
 }

@@ -22,7 +22,9 @@ async fn between_sites_text_is_compressed_and_a_fast_writer_only_falls_behind() 
     let cluster = cluster("standbyfar", layout).await?;
     let app = with_standby(&cluster)?;
     let before = sent_bytes(&cluster, &NODE_1)?;
-    app.shell(&format!("seq 999999 | sed 's/.*/this is the line & of a log/' | head -c {TEXT_BYTES} >/first/log"))?;
+    app.shell(&format!(
+        "seq 999999 | sed 's/.*/this is the line & of a log/' | head -c {TEXT_BYTES} >/first/log"
+    ))?;
     app.await_standby()?;
     let sent = sent_bytes(&cluster, &NODE_1)? - before;
     ensure!(sent < TEXT_BYTES / 4, "{sent} bytes were sent");

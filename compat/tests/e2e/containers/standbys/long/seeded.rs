@@ -59,7 +59,8 @@ const FAULTS: [Fault; 14] = [
 #[tokio::test]
 async fn databases_keep_every_promised_row_through_random_faults() -> Result<()> {
     let seed = seed("SEED", 1)?;
-    let cluster = Cluster::with_lossy_disks("standbyseed", Layout::lan(3), Runtime::Auto, &["postgres"]).await?;
+    let cluster =
+        Cluster::with_lossy_disks("standbyseed", Layout::lan(3), Runtime::Auto, &["postgres"]).await?;
     let app = Application::start(&cluster, Kind::Databases)?;
     app.protect("10m")?;
     let (mut random, mut faults) = (Random(seed), FAULTS.to_vec());
@@ -73,7 +74,10 @@ async fn databases_keep_every_promised_row_through_random_faults() -> Result<()>
 async fn episode(app: &Application<'_>, fault: Fault, random: &mut Random) -> Result<()> {
     app.await_fence()?;
     let (standby, source, failovers) = (app.await_standby()?, app.writer()?, app.diverged()?.len());
-    println!("{fault:?} after {} rows, with the volumes on {source} and the standby on {standby}", app.row_count());
+    println!(
+        "{fault:?} after {} rows, with the volumes on {source} and the standby on {standby}",
+        app.row_count()
+    );
     // Half of the faults come about when the next round does.
     let delay = if random.below(2) == 0 { random.below(ROUND_MS) } else { ROUND_MS - random.below(1500) };
     sleep(Duration::from_millis(delay)).await;
@@ -101,7 +105,8 @@ async fn inject(app: &Application<'_>, fault: Fault, nodes: [&Member; 2], random
         Side::Server => &Member::Server,
     };
     let mut pause = |least: u64, most: u64| sleep(Duration::from_millis(least + random.below(most - least)));
-    let uncordon = || within(TIMEOUT, "the server", || cluster.kubectl.ok(&["uncordon", &source.to_string()]));
+    let uncordon =
+        || within(TIMEOUT, "the server", || cluster.kubectl.ok(&["uncordon", &source.to_string()]));
     let await_takeover = || {
         within(TIMEOUT, "the takeover", || {
             ensure!(app.writer()? == *standby);
@@ -114,7 +119,9 @@ async fn inject(app: &Application<'_>, fault: Fault, nodes: [&Member; 2], random
             if let Fault::DeathAndReboot(side) = fault {
                 cluster.api().within(TIMEOUT).await_that(&["pods"], "the release of the pod", |pods| {
                     let mut pods = pods["items"].as_array().into_iter().flatten();
-                    pods.find(|pod| pod["spec"]["nodeName"] != source.to_string()).map(drop).context("it is there")
+                    pods.find(|pod| pod["spec"]["nodeName"] != source.to_string())
+                        .map(drop)
+                        .context("it is there")
                 })?;
                 pause(0, 1000).await;
                 lab.reboot(machine(side)).await?;
