@@ -17,7 +17,9 @@ use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat, Timespec, Timestam
 use rustix::io::Errno;
 
 use crate::archive::Metadata;
-use crate::changes::{self, Baseline, Entry, Tree, Writers, is_file, open_below};
+use crate::changes::{
+    self, Baseline, Change, Changed, Entry, PathSet, Subscription, Tree, Watch, Writers, is_file, open_below,
+};
 use crate::directory;
 use crate::remove::{self, Mounts};
 use crate::walk::{is_directory, open_directory, proc_path};
@@ -35,7 +37,11 @@ pub struct Mirror {
     scratch: Scratch,
     tree: OwnedFd,
     links: OwnedFd,
+    subscription: Subscription,
+    /// From the last scan of the whole source.
     baseline: Baseline,
+    /// What has been replaced or removed since that scan. A directory that is moved away and back has its old stamps again.
+    replaced: PathSet,
     /// The inodes, in the mirror, of the copies.
     copies: HashSet<u64>,
     /// The directories with a default ACL. Their metadata is applied last, since new entries would inherit that ACL.
@@ -69,8 +75,12 @@ impl Mirror {
         let create = |name| {
             fs::mkdir(scratch.0.join(name), Mode::RWXU).and_then(|()| open_directory(&scratch.0.join(name)))
         };
+        let mut subscription = Watch::shared(source.root())?.subscribe();
+        subscription.take(Writers::Running)?;
         let mut mirror = Self {
             source,
+            subscription,
+            replaced: PathSet::default(),
             tree: create(TREE)?,
             links: create(LINKS)?,
             scratch,
@@ -83,7 +93,12 @@ impl Mirror {
 
     /// Copies what has changed. If the writers are stopped, the mirror then equals its source. After an error, it is useless.
     pub fn update(&mut self, writers: Writers, check: Check<'_>) -> io::Result<()> {
-        self.scan(writers, &Baseline::default(), check)
+        match self.subscription.take(writers)? {
+            Changed::Everything => self.scan(writers, &Baseline::default(), check),
+            Changed::Paths(changes) => {
+                changes.iter().try_for_each(|change| self.apply(change, writers, check))
+            }
+        }
     }
 
     /// Completes the mirror without reading the source, and returns its root. `visit` gets each entry, and whether it is a
@@ -104,28 +119,49 @@ impl Mirror {
     fn scan(&mut self, writers: Writers, stored: &Baseline, check: Check<'_>) -> io::Result<()> {
         self.baseline = self.source.clone().scan(writers, &mut |entry| {
             check()?;
-            if entry.has_changed(&self.baseline) {
-                self.put(entry, !entry.has_changed(stored), check)
-            } else {
-                Ok(())
-            }
+            if self.lacks(entry) { self.put(entry, !entry.has_changed(stored), check) } else { Ok(()) }
         })?;
+        self.replaced = PathSet::default();
         Ok(())
+    }
+
+    fn apply(&mut self, change: &Change, writers: Writers, check: Check<'_>) -> io::Result<()> {
+        if change.is_subtree {
+            self.replaced.insert(&change.path, true);
+        }
+        let exists = self.source.clone().visit(change, writers, &mut |entry| {
+            check()?;
+            // A file that was only opened for writing stays a placeholder.
+            if !self.lacks(entry) {
+                return Ok(());
+            }
+            self.replaced.insert(entry.path, !is_directory(entry.stat));
+            self.put(entry, false, check)
+        })?;
+        if exists {
+            return Ok(());
+        }
+        self.replaced.insert(&change.path, true);
+        let name = CString::new(change.path.file_name().ok_or(Errno::NOENT)?.as_bytes())?;
+        match self.open_parent(&change.path) {
+            Err(errno) if changes::is_gone(errno) => Ok(()),
+            parent => keeping_time(parent?.as_fd(), |parent| discard(parent, &name)),
+        }
+    }
+
+    fn lacks(&self, entry: &Entry<'_>) -> bool {
+        entry.has_changed(&self.baseline) || self.replaced.covers(entry.path)
+    }
+
+    fn open_parent(&self, path: &Path) -> Result<OwnedFd, Errno> {
+        open_below(self.tree.as_fd(), path.parent().unwrap_or(path))
     }
 
     fn put(&mut self, entry: &Entry<'_>, is_stored: bool, check: Check<'_>) -> io::Result<()> {
         content::check_room(self.tree.as_fd())?;
-        let parent = open_below(self.tree.as_fd(), entry.path.parent().unwrap_or(entry.path))?;
-        let before = fs::fstat(&parent)?;
-        let result = self.put_in(parent.as_fd(), entry, is_stored, check);
-        // The parent already has its source's time, which a new entry would change.
-        if entry.path.parent().is_some() {
-            let last_access = Timespec { tv_sec: 0, tv_nsec: fs::UTIME_OMIT };
-            let last_modification =
-                Timespec { tv_sec: before.st_mtime, tv_nsec: before.st_mtime_nsec.try_into().unwrap_or(0) };
-            fs::futimens(&parent, &Timestamps { last_access, last_modification })?;
-        }
-        result
+        let parent = self.open_parent(entry.path)?;
+        let mut put = |parent: BorrowedFd<'_>| self.put_in(parent, entry, is_stored, check);
+        if entry.path.parent().is_some() { keeping_time(parent.as_fd(), put) } else { put(parent.as_fd()) }
     }
 
     fn put_in(
@@ -145,10 +181,10 @@ impl Mirror {
             old => old.is_some(),
         };
         if is_directory(entry.stat) {
-            if exists {
-                discard_others(open_below(self.tree.as_fd(), entry.path)?.as_fd(), entry)?;
-            } else {
+            if !exists {
                 fs::mkdirat(parent, name, Mode::RWXU)?;
+            } else if let Some(names) = entry.names() {
+                discard_others(open_below(self.tree.as_fd(), entry.path)?.as_fd(), &names.collect())?;
             }
             if metadata.has_default_acl() {
                 self.directories.insert(entry.path.to_owned(), metadata);
@@ -194,6 +230,20 @@ impl Mirror {
     }
 }
 
+/// Changes the entries of a directory that already has its source's modification time.
+fn keeping_time(
+    directory: BorrowedFd<'_>,
+    change: impl FnOnce(BorrowedFd<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let before = fs::fstat(directory)?;
+    let result = change(directory);
+    let last_access = Timespec { tv_sec: 0, tv_nsec: fs::UTIME_OMIT };
+    let last_modification =
+        Timespec { tv_sec: before.st_mtime, tv_nsec: before.st_mtime_nsec.try_into().unwrap_or(0) };
+    fs::futimens(directory, &Timestamps { last_access, last_modification })?;
+    result
+}
+
 /// Whether the mirror's file can be changed in place.
 fn is_reusable(old: &Stat, new: &Stat) -> bool {
     [old, new].into_iter().all(is_directory)
@@ -222,8 +272,8 @@ fn discard(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
 }
 
 /// Removes from a directory of the mirror what its source no longer has.
-fn discard_others(directory: BorrowedFd<'_>, source: &Entry<'_>) -> io::Result<()> {
-    let (kept, found): (HashSet<&CStr>, _) = (source.names().collect(), changes::read_names(directory)?);
+fn discard_others(directory: BorrowedFd<'_>, kept: &HashSet<&CStr>) -> io::Result<()> {
+    let found = changes::read_names(directory)?;
     changes::split(&found).filter(|name| !kept.contains(name)).try_for_each(|name| discard(directory, name))
 }
 

@@ -4,11 +4,13 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
-use rustix::fs::{self, Mode, OFlags};
+use rustix::fs::{self, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 /// A hash of a file's path, inode, size and times.
@@ -20,15 +22,38 @@ const RUN: usize = 16 << 10;
 /// How many stamps are read from the file at a time.
 const BLOCK: usize = 128;
 
+pub(super) fn stamp(path: &Path, stat: &Stat) -> Stamp {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    let times = (stat.st_ctime, stat.st_ctime_nsec, stat.st_mtime, stat.st_mtime_nsec);
+    HASHER.hash_one((path.as_os_str(), stat.st_ino, stat.st_size, times)).to_be_bytes()
+}
+
+/// A whole [`Baseline`] in eight bytes. It has no meaning in another process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Digest(u64);
+
+impl Digest {
+    pub(super) fn add(&mut self, stamp: Stamp) {
+        self.0 = self.0.wrapping_add(u64::from_be_bytes(stamp));
+    }
+}
+
 /// What a scan has seen, in eight bytes for each file. Against the default, every file has changed.
 #[derive(Debug, Default)]
 pub struct Baseline {
     /// Sorted. If there is a `file`, this has only the first stamp of each of its blocks.
     stamps: Vec<Stamp>,
     file: Option<File>,
+    digest: Digest,
 }
 
 impl Baseline {
+    /// For [`Tree::is_unchanged`](super::Tree::is_unchanged).
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
     /// A stamp that cannot be read counts as missing, so its file counts as changed.
     pub(super) fn contains(&self, stamp: &Stamp) -> bool {
         let Some(file) = &self.file else { return self.stamps.binary_search(stamp).is_ok() };
@@ -48,26 +73,28 @@ pub(super) struct Collector<'a> {
     stamps: Vec<Stamp>,
     /// The file with the sorted runs, and the length of each in bytes.
     runs: Option<(File, Vec<u64>)>,
+    digest: Digest,
 }
 
 impl<'a> Collector<'a> {
     pub(super) fn new(directory: Option<&'a Path>) -> Self {
-        Self { directory, stamps: Vec::new(), runs: None }
+        Self { directory, stamps: Vec::new(), runs: None, digest: Digest::default() }
     }
 
     pub(super) fn push(&mut self, stamp: Stamp) -> io::Result<()> {
         self.stamps.push(stamp);
+        self.digest.add(stamp);
         if self.stamps.len() == RUN { self.write_run() } else { Ok(()) }
     }
 
     pub(super) fn finish(mut self) -> io::Result<Baseline> {
         if self.runs.is_none() {
             self.stamps.sort_unstable();
-            return Ok(Baseline { stamps: self.stamps, file: None });
+            return Ok(Baseline { stamps: self.stamps, file: None, digest: self.digest });
         }
         self.write_run()?;
         let (output, (file, lengths)) = self.create_file()?.zip(self.runs).ok_or(Errno::OPNOTSUPP)?;
-        Ok(Baseline { stamps: merge(&file, &lengths, &output)?, file: Some(output) })
+        Ok(Baseline { stamps: merge(&file, &lengths, &output)?, file: Some(output), digest: self.digest })
     }
 
     fn write_run(&mut self) -> io::Result<()> {

@@ -6,6 +6,7 @@ mod local;
 mod mirror;
 mod mounts;
 mod trees;
+mod watch;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -16,6 +17,11 @@ const SCRATCH: &str = "LITEK8S_TEST_SCRATCH";
 
 /// Runs the calling test again in a new mount namespace, where `test` gets an empty directory. The umask is 077.
 fn isolated(test: impl FnOnce(&Path)) {
+    unshared(&["--mount", "--propagation", "private"], test);
+}
+
+/// Likewise, with these options of unshare(1).
+fn unshared(options: &[&str], test: impl FnOnce(&Path)) {
     if let Some(scratch) = std::env::var_os(SCRATCH) {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
         test(Path::new(&scratch));
@@ -24,7 +30,7 @@ fn isolated(test: impl FnOnce(&Path)) {
     }
     let scratch = tempfile::tempdir().unwrap();
     let status = Command::new("unshare")
-        .args(["--mount", "--propagation", "private"])
+        .args(options)
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
         .env(SCRATCH, scratch.path())

@@ -6,15 +6,16 @@ use std::os::unix::fs::{FileExt, MetadataExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use litek8s_volume::changes::{self, Baseline, CLOCK_TICK, Writers};
 use litek8s_volume::mirror::Mirror;
-use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
+use rustix::fs::{CWD, RenameFlags, XattrFlags, lgetxattr, lremovexattr, lsetxattr, renameat_with};
 
 use super::{isolated, names, put, text};
 
 /// Not in `/tmp`: on a tmpfs, every file counts as changed.
-fn directories() -> (tempfile::TempDir, PathBuf, PathBuf) {
+pub(super) fn directories() -> (tempfile::TempDir, PathBuf, PathBuf) {
     let root = tempfile::tempdir_in("/var/tmp").unwrap();
     let (source, scratch) = (root.path().join("source"), root.path().join("scratch"));
     fs::create_dir(&source).unwrap();
@@ -41,7 +42,7 @@ fn assert_equal(source: &Path, copy: &Path) {
 }
 
 /// One operation on a few names. Many fail, since a name is missing or of another type.
-fn change(root: &Path, state: &mut u32) -> io::Result<()> {
+pub(super) fn change(root: &Path, state: &mut u32) -> io::Result<()> {
     let mut below = |limit: u32| {
         *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         (*state >> 12) % limit
@@ -50,7 +51,7 @@ fn change(root: &Path, state: &mut u32) -> io::Result<()> {
         [(); 2].map(|()| (0..=below(3)).fold(root.to_owned(), |path, _| path.join(below(3).to_string())));
     let (number, open) =
         (below(300_000), || File::options().write(true).create(true).truncate(false).open(&path));
-    match below(16) {
+    match below(17) {
         0..=2 => fs::create_dir_all(&path),
         3..=5 => open()?.write_all_at(&number.to_be_bytes(), number.into()),
         6 => open()?.set_len(number.into()),
@@ -60,6 +61,7 @@ fn change(root: &Path, state: &mut u32) -> io::Result<()> {
         12 => symlink("missing/target", &path),
         13 => lchown(&path, Some(number), None),
         14 => Ok(lsetxattr(&path, "user.a", &number.to_be_bytes(), XattrFlags::empty())?),
+        15 => Ok(renameat_with(CWD, &path, CWD, other, RenameFlags::EXCHANGE)?),
         _ => Ok(lremovexattr(&path, "user.a")?),
     }
 }
@@ -78,6 +80,41 @@ fn changes_in_the_middle_of_updates_are_all_caught() {
         assert_equal(&source, &finish(&mut mirror));
     };
     std::thread::scope(|scope| (0..40).for_each(|seed| drop(scope.spawn(move || run(seed)))));
+}
+
+#[test]
+fn the_last_update_examines_no_file_that_has_not_changed() {
+    let (_root, source, scratch) = directories();
+    (0..1500).for_each(|number| put(&source.join(number.to_string()), "0"));
+    std::thread::sleep(2 * CLOCK_TICK);
+    let stored = changes::scan(&source, Writers::Running, &mut |_| Ok(())).unwrap();
+    let (mut mirror, steps) =
+        (Mirror::create(&source, &scratch, &stored, &|| Ok(())).unwrap(), AtomicUsize::new(0));
+    put(&source.join("1"), "1");
+    fs::remove_file(source.join("2")).unwrap();
+    drop(File::options().write(true).open(source.join("3")).unwrap());
+    let count = || {
+        steps.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    };
+    mirror.update(Writers::Stopped, &count).unwrap();
+    assert!(steps.into_inner() < 10);
+    let root = mirror.finish(&mut |_, _| {}).unwrap();
+    assert_eq!([text(&root.join("1")), text(&root.join("3"))], ["1", "\0"]);
+    assert_eq!(names(&root), names(&source));
+}
+
+#[test]
+fn a_directory_that_left_and_came_back_is_copied_by_the_scan_after_lost_events() {
+    let (root, source, scratch) = directories();
+    put(&source.join("directory/file"), "0");
+    std::thread::sleep(2 * CLOCK_TICK);
+    let mut mirror = Mirror::create(&source, &scratch, &Baseline::default(), &|| Ok(())).unwrap();
+    fs::rename(source.join("directory"), root.path().join("away")).unwrap();
+    mirror.update(Writers::Running, &|| Ok(())).unwrap();
+    fs::remove_dir(&source).and_then(|()| fs::create_dir(&source)).unwrap();
+    fs::rename(root.path().join("away"), source.join("directory")).unwrap();
+    assert_equal(&source, &finish(&mut mirror));
 }
 
 #[test]
