@@ -7,6 +7,7 @@
 //! - `NotProvisioned`, `ProvisioningFailed`, `FailedBinding`: No provisioner has acted on the PVC, it has failed, or
 //!   the PVC cannot be bound.
 
+pub(crate) mod size;
 pub(crate) mod volumes;
 
 use crate::inspect::objects::title;

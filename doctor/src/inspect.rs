@@ -21,6 +21,7 @@ mod public_ports;
 mod quotation;
 pub mod request;
 mod snapshot;
+mod standbys;
 mod tree;
 mod wrap;
 
@@ -46,6 +47,8 @@ pub use public_ports::{PublicPorts, is_public};
 pub use quotation::Quotation;
 use snapshot::vips::VipSnapshot;
 pub use snapshot::{Access, Listed, Scope, Snapshot, Update};
+pub(crate) use standbys::current_status;
+pub use standbys::{Divergence, Failover, FailoverMember, Standby, bound_claim};
 pub use wrap::print_wrapped;
 
 /// Flags of every question.

@@ -51,6 +51,7 @@ mod schedules;
 mod servers;
 mod services;
 mod shared_namespaces;
+mod standbys;
 mod storage;
 mod stranded;
 mod surge;
@@ -213,6 +214,8 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
     log_references::check(cluster, bindings.as_deref(), &mut report);
     claims::check(cluster, &mut report);
     local_volumes::check(cluster, &mut report);
+    claims::size::check(cluster, &mut report);
+    standbys::check(cluster, &mut report);
     storage::check(cluster, &mut report);
     network::check_mesh(cluster, &mut report);
     services::check(cluster, &mut report);

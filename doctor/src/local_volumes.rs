@@ -4,12 +4,14 @@
 //!
 //! - `NewerCopy`: A node has a newer copy of the volume than the one in use.
 //! - `OlderCopy`, `UnfinishedRestore`: A restore has left the earlier data, or an unpacked backup.
+//! - `DivergedCopy`: A failover has left a copy with the writes that the standby lacked.
 //! - `OrphanedVolume`: A node has a directory that no PersistentVolume uses.
 //! - `VolumeOnOtherNode`, `VolumeWithoutNode`: The volume's directory is on another node, or its node is not in the
 //!   cluster.
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::ResourceExt;
 use litek8s_protocol::backup::copies;
@@ -17,6 +19,7 @@ use litek8s_protocol::local_path::CREATED;
 use litek8s_protocol::local_path::inventory::{self, Generation, Inventory, claim_of};
 use litek8s_protocol::local_path::transfer::{Location, OBSOLETE, TARGET};
 
+use crate::inspect::{Divergence, Standby, bound_claim};
 use crate::restore::{restore_fix, switch_command, without_data};
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
@@ -29,22 +32,22 @@ struct Volume<'a> {
     stored: Generation,
     /// `NAMESPACE/NAME`, if it is bound.
     claim: Option<String>,
+    standby: Option<Standby>,
 }
 
 impl<'a> Volume<'a> {
-    fn of(object: &'a PersistentVolume) -> Option<Self> {
+    fn of(object: &'a PersistentVolume, now: Timestamp) -> Option<Self> {
         let spec = object.spec.as_ref()?;
         let stored = Generation::of(object.annotations(), &spec.local.as_ref()?.path)?;
-        let is_bound = object.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
-        let claim = spec.claim_ref.as_ref().filter(|_| is_bound);
-        let claim = claim.and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
-        Some(Self { object, name: object.name_any(), stored, claim })
+        let (claim, standby) = (bound_claim(object), Standby::of(object, now));
+        Some(Self { object, name: object.name_any(), stored, claim, standby })
     }
 
-    /// Its directory, and the other one of a move.
+    /// Its directory, the other one of a move, and that of its standby.
     fn locations(&self) -> impl Iterator<Item = Location<'_>> {
         let of_move = [TARGET, OBSOLETE].map(|key| Location::parse(self.object.annotations().get(key)?));
-        of_move.into_iter().flatten().chain([self.stored.location()])
+        let of_standby = self.standby.as_ref().and_then(Standby::location);
+        of_move.into_iter().flatten().chain(of_standby).chain([self.stored.location()])
     }
 }
 
@@ -55,7 +58,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     }
     let nodes: Inventories =
         cluster.nodes.iter().map(|node| (node.name_any(), Inventory::of(node.annotations()))).collect();
-    let volumes = Vec::from_iter(cluster.volumes.iter().filter_map(Volume::of));
+    let volumes = Vec::from_iter(cluster.volumes.iter().filter_map(|it| Volume::of(it, cluster.now)));
     let mut explained = Vec::from_iter(volumes.iter().flat_map(Volume::locations));
     for (finding, copy) in volumes.iter().filter_map(|volume| misplaced(cluster, &nodes, volume)) {
         report.add(finding);
@@ -168,10 +171,23 @@ fn orphan(
         format!("run {} to use this data for that PVC", switch_command(&claim, copy))
     };
     let discard = format!("run `litek8s restore discard {id}`");
+    let divergence = own.and_then(|it| Divergence::of(it.object, copy));
+    let mut writes = String::new();
     let (reason, what, fix) = if copies::is_unused_restore(copy.path, generation) {
         let fix = format!("run the restore again to finish it; if you no longer want it, {discard}");
         ("UnfinishedRestore", "an unpacked backup", fix)
+    } else if let Some(lacked @ Divergence::Standby(_)) = divergence {
+        writes = format!(". It has {lacked}");
+        let fix = format!(
+            "to read its files, run `litek8s restore files {claim} . --point {id} --to DIR`. When you no longer need \
+             it, {discard}. If you want to go back, {reuse}"
+        );
+        ("DivergedCopy", "the data from before the failover", fix)
     } else if is_older {
+        writes = match divergence {
+            Some(lacked) => format!(". It has {lacked}"),
+            None => ". It may have writes that the PVC's current data lacks".to_owned(),
+        };
         (
             "OlderCopy",
             "an earlier copy",
@@ -180,7 +196,8 @@ fn orphan(
     } else {
         ("OrphanedVolume", "data", format!("{reuse}. If you do not need the data, {discard}"))
     };
-    let message = format!("the directory has {what} of the PVC {claim}, and no PersistentVolume uses it");
+    let message =
+        format!("the directory has {what} of the PVC {claim}, and no PersistentVolume uses it{writes}");
     Some(
         Finding::new(Severity::Warning, Area::Runtime, format!("Directory {copy}"), reason, message)
             .with_cure(fix),
@@ -191,6 +208,7 @@ fn orphan(
 mod tests {
     use litek8s_protocol::local_path::NODE;
     use litek8s_protocol::local_path::inventory::{GENERATION, INVENTORY};
+    use litek8s_protocol::local_path::standby::{DIVERGED, STATUS};
     use serde_json::json;
 
     use super::*;
@@ -224,6 +242,28 @@ mod tests {
             .iter()
             .map(|it| (it.reason.as_str(), it.cure.split('`').nth(1).unwrap().contains("discard")));
         assert_eq!(Vec::from_iter(fixes), [("OlderCopy", true), ("OrphanedVolume", false)]);
+    }
+
+    #[test]
+    fn a_copy_that_was_left_says_which_writes_it_has_unless_it_is_the_standby() {
+        let diverged = json!([{"node": "b", "path": PATH, "moment": "2026-01-01T00:00:00Z"}]).to_string();
+        let standby = json!({"node": "b", "path": PATH}).to_string();
+        for (key, value, path, expected) in [
+            (DIVERGED, &*diverged, PATH, Some(("DivergedCopy", "writes that the standby lacked"))),
+            ("x", "", "/s/pvc-1_n_db_restored-ab-0", Some(("OlderCopy", "writes that the backup lacked"))),
+            (STATUS, &*standby, PATH, None),
+        ] {
+            let (mut cluster, mut report) = (cluster(&[]), Report::default());
+            let inventory = json!({"entries": {PATH: "pvc-1"}}).to_string();
+            cluster.nodes = all(json!([{"metadata": {"name": "a"}},
+                {"metadata": {"name": "b", "annotations": {INVENTORY: inventory}}}]));
+            cluster.volumes = all(json!([{"spec": {"local": {"path": path}},
+                "metadata": {"name": "pvc-1", "annotations": {NODE: "a", GENERATION: "7", key: value}}}]));
+            check(&cluster, &mut report);
+            let found = report.findings.first();
+            assert_eq!(found.map(|it| &*it.reason), expected.map(|it| it.0));
+            assert!(found.zip(expected).is_none_or(|(found, (_, words))| found.message.contains(words)));
+        }
     }
 
     #[test]

@@ -113,7 +113,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
             }
         }
     }
-    report.findings.extend(cluster.states.findings());
+    report.findings.extend(cluster.states.findings_with(|node| crate::restore::node_fix(cluster, node)));
     check_clocks(cluster, report);
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn found(problems: &Problems, with_output: bool) -> Vec<Found> {
             reason: cut(&found.reason, 100),
             message: cut(&found.message, 800),
             output: if with_output { cut(&found.output, 800) } else { String::new() },
-            fix: cut(&found.fix, 500),
+            fix: cut(&found.fix, 900),
             effects: found.consequences.iter().take(MAX_EFFECTS).map(effect).collect(),
             omitted_effects: found.consequences.len().saturating_sub(MAX_EFFECTS),
         };

@@ -87,7 +87,7 @@ impl<'a> Causes<'a> {
             ("ServerDown", _) => cluster.states.failed(object.strip_prefix("Server ")?),
             ("NotReplaced", Some(pod)) => cluster.states.failed_host(pod),
             ("VolumeOnLostNode", Some(pod)) => claims::of(pod).find_map(|claim| of_claim(&claim)),
-            ("VolumeOnLostNode" | "BackupFailed", None) => of_claim(object),
+            ("VolumeOnLostNode" | "NoAutomaticFailover" | "BackupFailed", None) => of_claim(object),
             // The replacement for a pod on that node fits nowhere else.
             ("Unschedulable", Some(pod)) => return self.failed_hosts.get(&workload(cluster, pod)).copied(),
             _ => None,

@@ -22,13 +22,18 @@ pub fn out_of_service_fix(node: &str) -> String {
 impl NodeStates {
     /// The findings about the nodes. Each takes in the findings that its nodes cause, see [`Finding::group`].
     pub fn findings(&self) -> Vec<Finding> {
+        self.findings_with(|_| None)
+    }
+
+    /// The same with `data_fix`, which says how the volumes of a lost node get their data back without it.
+    pub(crate) fn findings_with(&self, data_fix: impl Fn(&str) -> Option<String>) -> Vec<Finding> {
         let mut groups: Vec<Vec<&NodeHealth>> = Vec::new();
         for node in self.iter() {
             let joined = groups.extract_if(.., |group| group.iter().any(|other| node.is_cut_off_with(other)));
             let group = joined.flatten().chain([node]).collect();
             groups.push(group);
         }
-        groups.iter().filter_map(|group| finding(group)).collect()
+        groups.iter().filter_map(|group| finding(group, &data_fix)).collect()
     }
 }
 
@@ -47,12 +52,16 @@ impl NodeHealth {
     }
 }
 
-fn finding(nodes: &[&NodeHealth]) -> Option<Finding> {
+fn finding(nodes: &[&NodeHealth], data_fix: impl Fn(&str) -> Option<String>) -> Option<Finding> {
     let NodeHealth { name, state, evidence, .. } = *nodes.first()?;
-    let gone = format!(
-        "if the machine was reinstalled, renamed or is gone permanently, run `kubectl delete node \
-         {name}`, which does not erase any volume"
-    );
+    let lost = nodes.iter().filter(|node| node.state.is_lost());
+    let of_data = lost.filter_map(|node| data_fix(&node.name)).reduce(|all, next| format!("{all}; {next}"));
+    let gone = of_data.clone().unwrap_or_else(|| {
+        format!(
+            "if the machine was reinstalled, renamed or is gone permanently, run `kubectl delete node \
+             {name}`, which does not erase any volume"
+        )
+    });
     let (reason, cure) = match state {
         NodeState::Ready => return None,
         NodeState::AgentSilent => (
@@ -79,7 +88,8 @@ fn finding(nodes: &[&NodeHealth]) -> Option<Finding> {
             "SiteCutOff",
             format!(
                 "check the site's internet connection, router and power; `litek8s doctor` on a node \
-                 there shows what is still running. To replace a node's pods elsewhere instead, {}",
+                 there shows what is still running{}. To replace a node's pods elsewhere instead, {}",
+                of_data.map(|fix| format!("; {fix}")).unwrap_or_default(),
                 out_of_service_fix(if nodes.len() == 1 { name.as_str() } else { "NAME" })
             ),
         ),
