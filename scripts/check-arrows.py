@@ -15,7 +15,7 @@ ARROWS = {
     "bgp": "",
     "cel": "machinery reconcile",
     "checker": "",
-    "cli": "client cluster command crds daemon monitoring plan podspec promql protocol restic",
+    "cli": "client cluster command crds daemon doctor monitoring plan podspec promql protocol restic",
     "client": "codec daemon protocol reconcile",
     "cluster": "client daemon machinery protocol raft store",
     "cluster-file": "cli client codec command crds daemon doctor podspec",

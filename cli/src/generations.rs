@@ -10,6 +10,7 @@ use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
 use litek8s_protocol::local_path::inventory::{self, Generation, Inventory};
 use litek8s_protocol::local_path::is_restored;
+use litek8s_protocol::local_path::placement::next_generation;
 
 /// The directories of each node that has answered.
 pub(crate) type Reports = BTreeMap<String, Vec<Directory>>;
@@ -44,11 +45,10 @@ impl Generations {
         inventory::newest(self.0.values(), volume)
     }
 
-    /// The number that follows a volume's `stored` one. It is at least the Unix time, to exceed also one that a restored
-    /// server has forgotten and only an absent node knows.
+    /// The number that follows a volume's `stored` one.
     pub(crate) fn next(&self, volume: &str, stored: u64) -> u64 {
         let highest = self.newest(volume).map_or(stored, |newest| newest.number.max(stored));
-        highest.saturating_add(1).max(u64::try_from(Timestamp::now().as_second()).unwrap_or(0))
+        next_generation(highest, Timestamp::now())
     }
 
     /// Whether a node has announced an entry as an unpacked backup that is no volume's directory.

@@ -7,10 +7,13 @@ use anyhow::{Context, Result};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
 use kube::{Client, ResourceExt};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::Directory;
 use litek8s_daemon::errln;
+use litek8s_doctor::inspect::{Divergence, Standby};
+use litek8s_podspec::quantity;
 use litek8s_protocol::local_path::inventory::Generation;
 use litek8s_protocol::local_path::{self, transfer};
 use serde::Serialize;
@@ -49,6 +52,9 @@ pub(crate) struct Volume {
     pub(crate) data: Data,
     /// Whether the volume has a newer copy elsewhere.
     pub(crate) superseded: bool,
+    /// What has replaced such a copy without having all of its writes.
+    pub(crate) diverged: Option<Divergence>,
+    pub(crate) standby: Option<Standby>,
     /// The volume's highest generation that any node knows of.
     #[serde(skip)]
     pub(crate) newest: Option<Generation>,
@@ -60,6 +66,8 @@ pub(crate) struct Volume {
     pub(crate) had_data: Option<bool>,
     pub(crate) expires: Option<Time>,
     pub(crate) used_bytes: Option<u64>,
+    /// The size that its claim has asked for, which is not enforced.
+    pub(crate) capacity_bytes: Option<u64>,
     pub(crate) available_bytes: Option<u64>,
 }
 
@@ -108,11 +116,12 @@ pub(crate) async fn from_reports(client: &Client, nodes: &[Node], reports: Repor
         volume.newest = generations.newest(&volume.name).cloned();
         volume.is_idle_restore = generations.is_idle_restore(&volume.node, &path);
         // The nodes learn of a generation after the server.
-        let stored =
-            objects.iter().find(|it| it.metadata.name.as_ref() == Some(&volume.name)).and_then(generation_of);
+        let object = objects.iter().find(|it| it.metadata.name.as_ref() == Some(&volume.name));
+        let (stored, copy) = (object.and_then(generation_of), transfer::Location::new(&volume.node, &path));
         let newest = stored.iter().chain(&volume.newest).max_by_key(|it| it.number);
-        volume.superseded = newest
-            .is_some_and(|it| it.number > 0 && it.location() != transfer::Location::new(&volume.node, &path));
+        volume.superseded = newest.is_some_and(|it| it.number > 0 && it.location() != copy);
+        let is_left = volume.superseded && volume.data == Data::Present && !volume.is_idle_restore;
+        volume.diverged = object.filter(|_| is_left).and_then(|it| Divergence::of(it, copy));
     }
     Ok(volumes)
 }
@@ -136,6 +145,13 @@ pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<String> {
     Some(format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?))
 }
 
+/// The size of a volume that has, or has had, a claim. One that waits for a claim has only a placeholder.
+pub(crate) fn capacity_of(volume: &PersistentVolume) -> Option<u64> {
+    let spec =
+        volume.spec.as_ref().filter(|spec| spec.claim_ref.as_ref().is_none_or(|it| it.uid.is_some()))?;
+    u64::try_from(quantity::units(spec.capacity.as_ref()?.get("storage")?)).ok()
+}
+
 fn join(objects: &[PersistentVolume], reports: Reports) -> Vec<Volume> {
     let mut volumes: Vec<Volume> = objects.iter().filter_map(Volume::of_object).collect();
     for (node, directories) in reports {
@@ -144,7 +160,12 @@ fn join(objects: &[PersistentVolume], reports: Reports) -> Vec<Volume> {
         }
         for directory in directories {
             let is_same = |volume: &Volume| volume.node == node && volume.path == directory.path;
-            if directory.location.is_some() && !volumes.iter().any(is_same) {
+            // A standby has a name just before a switch, and the directory that a handover has left is about to become one.
+            let is_standby = |volume: &Volume| {
+                let location = volume.standby.as_ref().and_then(Standby::location);
+                location.is_some_and(|it| it.node == node && Path::new(it.path) == directory.path)
+            };
+            if directory.location.is_some() && !volumes.iter().any(|it| is_same(it) || is_standby(it)) {
                 volumes.push(Volume::orphan(&node, &directory));
             }
             volumes.iter_mut().filter(|volume| is_same(volume)).for_each(|volume| volume.observe(&directory));
@@ -167,11 +188,14 @@ impl Volume {
             phase: None,
             data,
             superseded: false,
+            diverged: None,
+            standby: None,
             newest: None,
             is_idle_restore: false,
             had_data: None,
             expires: None,
             used_bytes: None,
+            capacity_bytes: None,
             available_bytes: None,
         }
     }
@@ -187,6 +211,8 @@ impl Volume {
         Some(Self {
             phase,
             had_data: object.annotations().get(local_path::CREATED).map(|it| it == "true"),
+            standby: Standby::of(object, Timestamp::now()),
+            capacity_bytes: capacity_of(object),
             directory: link.map(|_| path.into()),
             moving_to: target.map(|it| it.node.to_owned()),
             ..Self::new(object.name_any(), node, link.unwrap_or(path).into(), claim_of(object))

@@ -22,6 +22,7 @@ mod interrupt;
 mod inventory;
 mod progress;
 mod repository;
+mod standby;
 mod transfer;
 
 pub use repository::recovery_file::RecoveryFile;

@@ -9,6 +9,7 @@ mod cluster;
 mod confirm;
 pub(crate) mod consent;
 mod discard;
+mod failover;
 mod files;
 mod list;
 mod lost;
@@ -43,11 +44,12 @@ pub struct Command {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Show the restore points of PersistentVolumeClaims (PVCs): backups, the trash, and copies on
-    /// nodes. This is the default
+    /// Show the restore points of PersistentVolumeClaims (PVCs): backups, standbys, the trash, and
+    /// copies on nodes. This is the default
     #[command(visible_alias = "ls")]
     List(list::List),
-    /// Put PVCs back to a restore point. Their current data is kept as another restore point
+    /// Put PVCs back to a restore point, or start them from their standbys if their node is lost.
+    /// Their current data is kept as another restore point
     #[command(visible_alias = "pvc")]
     Claim(claim::RestoreClaims),
     /// Restore single files or directories into their PVC or onto this computer, or list them

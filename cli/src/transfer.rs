@@ -4,6 +4,7 @@
 mod copy;
 mod copy_meter;
 mod direct;
+mod handover;
 mod pods;
 mod rebind;
 pub(crate) mod replace;
@@ -17,6 +18,8 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use kube::Client;
 use litek8s_client::local_volumes::{Directory, UNMEASURED_PATH};
 use litek8s_daemon::{errln, outln};
+use litek8s_protocol::local_path::placement::folder_of;
+use litek8s_protocol::local_path::standby::State;
 use litek8s_protocol::local_path::transfer::Location;
 
 use crate::bind::Claim;
@@ -69,7 +72,23 @@ impl Move {
         if let Some(newer) = volume.newer_copy(Generations::of(&nodes, &reports).newest(&volume.name)) {
             bail!("{claim} has newer data at {newer}: first run `litek8s volume rebind {claim} --evict`");
         }
-        match (self.to.as_deref().filter(|_| !self.cancel), volume.destination()) {
+        let to = self.to.as_deref().filter(|_| !self.cancel);
+        if let Some(standby) = volume.standby() {
+            let is_switching = standby.state == State::Switching;
+            match to {
+                Some(node)
+                    if standby.node.as_deref() == to && (is_switching || volume.destination().is_none()) =>
+                {
+                    return handover::run(client, interrupt, &self, &standby, node).await;
+                }
+                Some(_) if is_switching => {
+                    bail!("{claim} is switching to its standby: run this again afterwards")
+                }
+                None if is_switching => return handover::cancel(client, claim).await,
+                Some(_) | None => {}
+            }
+        }
+        match (to, volume.destination()) {
             (None, None) => {}
             (None, Some(_)) => cancel(client, &mut volume).await?,
             (Some(node), None) if node == volume.location().node => {
@@ -99,10 +118,7 @@ impl Move {
 
     fn is_asked_for(&self, location: Location<'_>) -> bool {
         self.to.as_deref() == Some(location.node)
-            && self
-                .folder
-                .as_ref()
-                .is_none_or(|it| it.trim_end_matches('/') == volume::folder_of(location.path))
+            && self.folder.as_ref().is_none_or(|it| it.trim_end_matches('/') == folder_of(location.path))
     }
 
     /// Checks both nodes, and returns the volume's new entry.

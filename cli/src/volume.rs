@@ -22,13 +22,15 @@ pub struct Command {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Show each volume's node and disk usage, including orphaned volumes and those in the trash
+    /// Show each volume's node, size, disk usage and standby, including orphaned volumes and those in
+    /// the trash
     #[command(visible_alias = "ls")]
     List(list::List),
     /// Use an existing directory on a node as a PVC's volume. The directory is not moved, and is
     /// never deleted
     Import(import::Import),
-    /// Move a PVC's volume to another node. A failed move is rolled back
+    /// Move a PVC's volume to another node. A failed move is rolled back. A move to the node of its
+    /// standby copies only the last changes
     Move(transfer::Move),
     /// Point a bound PVC at its newest copy, another directory or a renamed node. Nothing is copied
     /// or deleted

@@ -48,6 +48,7 @@ interface RestorePoint {
   damaged: boolean;
   excluded: string[];
   owner: string | null;
+  diverged: { from: "standby"; moment: string } | { from: "backup" } | null;
 }
 
 interface Failure {
@@ -203,6 +204,7 @@ interface Claim extends Row {
   capacity: string | null;
   volume: string | null;
   backup: { state: "complete" | "sameDisk"; time: string } | { state: "none" | "excluded" | "unknown" | "damaged" | "repositoryMissing" | "notCovered" } | null;
+  standby: { node: string | null; state: string; moment: string | null; message: string } | null;
 }
 
 interface ChainLink {

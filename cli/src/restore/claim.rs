@@ -4,11 +4,11 @@ use anyhow::Result;
 use kube::Client;
 
 use super::consent::Consent;
-use super::lost;
 use super::plan::{Plan, Request};
 use super::sources::Sources;
 use super::target::Placement;
 use super::when::When;
+use super::{failover, lost};
 use crate::bind::Claim;
 use crate::repository::jobs::Running;
 
@@ -18,8 +18,8 @@ pub(super) struct RestoreClaims {
     /// backups of the same moment
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse, required_unless_present = "missing")]
     claims: Vec<Claim>,
-    /// Restore every PVC whose data is not on any node from its backup, in all namespaces unless
-    /// -n is given
+    /// Restore every PVC whose data is on a lost node or on none, from its standby or its backup, in
+    /// all namespaces unless -n is given
     #[arg(long, conflicts_with_all = ["claims", "other"])]
     missing: bool,
     /// With --missing, restore only the PVCs that were on this node
@@ -44,9 +44,20 @@ impl RestoreClaims {
     pub(super) async fn run(self, client: &Client, namespace: Option<&str>, running: Running) -> Result<()> {
         let Self { claims, missing, from, other, when, placement, partial, consent } = self;
         let namespace = namespace.map(str::to_owned);
-        let request = Request { claims, into: other, namespace, from, when, placement, partial };
+        let mut request = Request { claims, into: other, namespace, from, when, placement, partial };
+        let handled = failover::restore(client, &request, consent).await?;
+        if missing && handled.has_lost_node {
+            return Ok(());
+        }
         if missing {
-            return lost::restore(client, running, &request, consent).await;
+            return lost::restore(client, running, &request, &handled.claims, consent).await;
+        }
+        for claim in std::mem::take(&mut request.claims) {
+            let is_left = !handled.claims.contains(&claim.resolve(client).await?.to_string());
+            request.claims.extend(is_left.then_some(claim));
+        }
+        if request.claims.is_empty() {
+            return Ok(());
         }
         let sources = Sources::read(client, running).await?;
         let plan = Plan::new(&sources, &request).await?;

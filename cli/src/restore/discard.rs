@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use litek8s_daemon::outln;
 use litek8s_protocol::backup::{Task, copies};
+use litek8s_protocol::local_path::standby;
 
 use super::consent::Consent;
 use super::points::{Kind, Point};
@@ -66,6 +67,11 @@ fn check(point: &Point, others: &[&Point], volumes: &[Volume]) -> Result<()> {
     if let Some(owner) = &point.owner {
         bail!("{id} was made by {owner}, so this cluster does not remove it");
     }
+    ensure!(
+        point.kind != Kind::Standby,
+        "{id} is the standby of {claim}: to remove it, give the PVC the annotation {}=false",
+        standby::ANNOTATION
+    );
     let own = volumes.iter().find(|it| it.node == point.node && it.path.to_str() == point.path.as_deref());
     if let Some(Volume { name, .. }) = own.filter(|it| it.phase.is_some()) {
         bail!(
@@ -122,6 +128,7 @@ mod tests {
             damaged: false,
             excluded: Vec::new(),
             owner: None,
+            diverged: None,
             is_candidate: true,
         };
         for (kind, other, data, is_allowed) in [

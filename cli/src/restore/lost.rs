@@ -1,6 +1,8 @@
 //! `litek8s restore claim --missing`. Data counts as lost only when every node has said that it has
 //! none: a volume may have moved, or its claim been made again, since the snapshot from which the server was restored.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
@@ -9,7 +11,9 @@ use litek8s_client::Selector;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
 use litek8s_crds::backup::has_opted_out;
 use litek8s_daemon::{errln, outln};
+use litek8s_doctor::inspect::Standby;
 use litek8s_protocol::backup::{Snapshot, copies};
+use litek8s_protocol::local_path::standby::State;
 use litek8s_protocol::local_path::transfer::Location;
 
 use super::consent::Consent;
@@ -32,24 +36,30 @@ struct Lost<'a> {
     copies: Vec<&'a Volume>,
 }
 
-/// Restores every lost claim from its backup. An application that fails keeps no other one waiting.
+/// Restores every lost claim from its backup, except those that are `handled` by their standbys. An application that
+/// fails keeps no other one waiting.
 pub(crate) async fn restore(
     client: &Client,
     running: Running,
     request: &Request,
+    handled: &BTreeSet<String>,
     consent: Consent,
 ) -> Result<()> {
     // Silent nodes are waited for, but a wrong kubeconfig should fail at once.
     litek8s_client::list::<Node>(client, Selector::all()).await.context("failed to list the nodes")?;
     let all = inventory(client).await?;
-    let lost = find(client, &all, request.namespace.as_deref(), request.from.as_deref()).await?;
+    let mut lost = find(client, &all, request.namespace.as_deref(), request.from.as_deref()).await?;
+    lost.retain(|it| !handled.contains(&it.claim.to_string()));
     if lost.is_empty() {
         let scope = request.from.as_ref().map(|node| format!(" on the node {node:?}")).unwrap_or_default();
-        outln!("no PVC{scope} is missing its data");
+        let other = if handled.is_empty() { "" } else { " other" };
+        outln!("no{other} PVC{scope} is missing its data");
         return Ok(());
     }
     let sources = Sources::read(client, running).await?;
-    sources.jobs()?;
+    if lost.iter().all(|it| it.standby().is_none()) {
+        sources.jobs()?;
+    }
     let (mut plans, mut planned) = (Vec::new(), 0);
     for group in choose(&lost, &sources.catalog, &request.when.choice()) {
         let plan = async {
@@ -196,6 +206,12 @@ impl Lost<'_> {
     fn backup<'a>(&self, catalog: &'a Catalog, choice: &Choice) -> Result<&'a Snapshot> {
         self.check_no_survivor(None)?;
         let claim = &self.claim;
+        if let Some((standby, id)) = self.standby().filter(|_| choice.is_newest()) {
+            bail!(
+                "{claim} has a standby on {standby}. To use it, run `litek8s restore claim {claim} --point {id}`. To use \
+                 a backup instead, name the PVC, and pass --point with an ID from `litek8s restore list {claim}`"
+            );
+        }
         let backup = catalog.choose(&claim.to_string(), choice).map_err(|error| {
             anyhow::anyhow!(
                 "{error}. To use an existing directory instead, run `litek8s volume rebind {claim} \
@@ -217,6 +233,12 @@ impl Lost<'_> {
             "{claim} had a different volume when it was backed up: {anyway}"
         );
         Ok(backup)
+    }
+
+    /// With its ID. One of a deleted Node has been used by now, unless a backup is the better choice.
+    fn standby(&self) -> Option<(&Standby, String)> {
+        let standby = self.volume.standby.as_ref().filter(|_| self.volume.data != Data::Unknown)?;
+        Some((standby, standby.id().filter(|_| standby.state != State::Unknown)?))
     }
 
     /// `unpacked` is what this command has made.

@@ -6,8 +6,10 @@ use std::fmt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use litek8s_command::output::{describe_age, describe_size};
+use litek8s_doctor::inspect::Divergence;
 use litek8s_protocol::backup::Snapshot;
 use litek8s_protocol::backup::copies::{self, Directory};
+use litek8s_protocol::local_path::standby::State;
 use litek8s_protocol::local_path::transfer::Location;
 use serde::Serialize;
 
@@ -22,6 +24,10 @@ const TRASH_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Kind {
     Backup,
+    /// The copy that follows the volume on another node. Only [`super::failover`] chooses it.
+    Standby,
+    /// The directory that a failover has left.
+    DivergedCopy,
     Trash,
     /// The volume has had another directory since.
     OlderCopy,
@@ -41,6 +47,8 @@ impl fmt::Display for Kind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::Backup => "backup",
+            Self::Standby => "standby",
+            Self::DivergedCopy => "diverged copy",
             Self::Trash => "copy in the trash",
             Self::OlderCopy => "older copy",
             Self::UnusedCopy => "unused copy",
@@ -77,6 +85,8 @@ pub(crate) struct Point {
     pub(crate) excluded: Vec<String>,
     /// The cluster that made a backup, unless it is this one or one that this one was restored from.
     pub(crate) owner: Option<String>,
+    /// What has replaced a copy without having all of its writes.
+    pub(crate) diverged: Option<Divergence>,
     /// Whether it can be chosen by its time. The others must be named: they are another cluster's, or were left on purpose.
     #[serde(skip)]
     pub(crate) is_candidate: bool,
@@ -101,7 +111,8 @@ pub(super) fn collect(
             Point::of_copy(directory.replaced_in.clone()?, Kind::ReplacedFiles, node, &directory.entry);
         Some(point.measured(Some(directory)))
     });
-    let mut points = Vec::from_iter(copies.chain(replaced).chain(backups));
+    let standbys = volumes.iter().filter_map(Point::of_standby);
+    let mut points = Vec::from_iter(copies.chain(standbys).chain(replaced).chain(backups));
     // The sort is stable, so a copy comes before a backup of the same time.
     points.sort_by_cached_key(|it| (it.claim.clone(), Reverse(it.time.unwrap_or(Timestamp::MAX))));
     points
@@ -137,8 +148,16 @@ impl Point {
             damaged: copies::is_partial(entry),
             excluded: Vec::new(),
             owner: None,
+            diverged: None,
             is_candidate: false,
         }
+    }
+
+    fn of_standby(volume: &Volume) -> Option<Self> {
+        let standby = volume.standby.as_ref()?;
+        let (Location { node, path }, moment) = standby.location().zip(standby.moment)?;
+        let time = Some(if standby.state == State::Idle { Timestamp::now() } else { moment });
+        Some(Self { time, ..Self::of_copy(volume.claim.clone()?, Kind::Standby, node, path) })
     }
 
     fn measured(self, directory: Option<&Directory>) -> Self {
@@ -163,10 +182,14 @@ impl Point {
             (None, _) if all.iter().any(|other| is_used_by(volume, other)) => return None,
             (None, Data::Trash) => Kind::Trash,
             (None, Data::Present) if is_unpacked => Kind::UnpackedBackup,
+            (None, Data::Present) if matches!(volume.diverged, Some(Divergence::Standby(_))) => {
+                Kind::DivergedCopy
+            }
             (None, Data::Present) if volume.superseded => Kind::OlderCopy,
             (None, Data::Present) => Kind::UnusedCopy,
         };
         let mut point = Self::of_copy(volume.claim.clone()?, kind, &volume.node, &entry);
+        point.diverged = volume.diverged;
         // Only this is known if the node has failed to describe its copies.
         point.expires.clone_from(&volume.expires);
         point.time = volume.expires.as_ref().and_then(|it| it.0.checked_sub(TRASH_RETENTION).ok());
@@ -194,6 +217,7 @@ impl Point {
             self.damaged.then(|| "damaged, so some files are missing".to_owned()),
             (!self.excluded.is_empty())
                 .then(|| format!("without the excluded paths {}", self.excluded.join(" "))),
+            self.diverged.map(|writes| format!("has {writes}")),
             self.owner.as_ref().map(|owner| format!("made by {owner}")),
             self.expires.as_ref().map(|time| format!("erased by {:.0}", time.0)),
         ];
@@ -234,8 +258,12 @@ pub(super) fn newest_copy<'a>(points: &[&'a Point], at: Option<Timestamp>) -> Op
 
 /// The points of a claim that have, or may have, later data than the `chosen` one.
 pub(super) fn newer<'a>(points: &[&'a Point], chosen: &Point) -> Vec<&'a Point> {
-    let has_own_data =
-        |it: &Point| ![Kind::Current, Kind::ReplacedFiles, Kind::UnpackedBackup].contains(&it.kind);
+    // While the volume is there, its standby has the same data, with the mistake that is to be undone.
+    let has_current = points.iter().any(|it| it.kind == Kind::Current);
+    let has_own_data = |it: &Point| {
+        ![Kind::Current, Kind::ReplacedFiles, Kind::UnpackedBackup].contains(&it.kind)
+            && !(it.kind == Kind::Standby && has_current)
+    };
     let is_later = |it: &Point| chosen.time.is_some_and(|chosen| it.time.is_none_or(|time| time > chosen));
     points.iter().copied().filter(|it| it.id != chosen.id && has_own_data(it) && is_later(it)).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures::future::join_all;
 use kube::{Api, Client};
 use litek8s_client::local_volumes::UNMEASURED_PATH;
@@ -107,10 +107,24 @@ impl Sources {
             false => own.iter().copied().find(|it| it.kind != Kind::Backup && when.points.contains(&it.id)),
         };
         if let Some(copy) = copy {
+            ensure!(
+                copy.kind != Kind::Standby,
+                "the {copy} can only become the volume of {claim} as a whole, and only when every PVC of the pod has a \
+                 complete standby: run `litek8s restore claim {claim} --point {}` without --into",
+                copy.id
+            );
             return Ok(copy);
         }
         let advice = format!("see `litek8s restore list {claim}`");
         if matches!(self.repository, Repository::NotSetUp) {
+            if let Some(standby) = own.iter().find(|it| it.kind == Kind::Standby && when.is_newest()) {
+                bail!(
+                    "{claim} has only the {standby}, and backups are not set up. A standby copies mistakes too, so \
+                     `litek8s restore claim` chooses it only if its own node is ready and the volume's node is lost. To \
+                     use it anyway, pass --point {}",
+                    standby.id
+                );
+            }
             bail!("{claim} has no such restore point, and backups are not set up: {advice}");
         }
         self.jobs()?;

@@ -8,11 +8,12 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client, ResourceExt};
 use litek8s_podspec::claim_name;
+use litek8s_protocol::local_path::placement::folder_of;
 use litek8s_protocol::local_path::transfer::Location;
 
 use super::pods;
 pub(crate) use super::target::default_folder;
-use super::volume::{Volume, folder_of};
+use super::volume::Volume;
 use crate::bind::{self, Claim};
 use crate::inventory;
 
@@ -114,8 +115,7 @@ impl Replacement<'_> {
     pub(crate) async fn check(&self) -> Result<()> {
         for (bound, target) in &self.volumes {
             if target.node != bound.location().node {
-                pods::check_fit(self.client, &bound.claim, &bind::node(self.client, target.node).await?)
-                    .await?;
+                check_fit(self.client, &bound.claim, target.node).await?;
             }
             match self.pods {
                 Pods::MayWait => bound.check_waiting(self.client, target.node).await?,
@@ -191,6 +191,11 @@ impl Replacement<'_> {
         }
         Ok(())
     }
+}
+
+/// Fails if the claim's pods could not run on `node`.
+pub(crate) async fn check_fit(client: &Client, claim: &Claim, node: &str) -> Result<()> {
+    pods::check_fit(client, claim, &bind::node(client, node).await?).await
 }
 
 /// Whether a pod has its volumes mounted on `node`.

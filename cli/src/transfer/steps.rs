@@ -121,13 +121,7 @@ impl Steps<'_> {
             ensure!(volume.is_still_moving().await?, ENDED);
             supervise(volume, self.interrupt, direct.reach(Step::Publish(volume.started()))).await?;
         }
-        match volume.commit().await {
-            // A renewal that was under way has changed the volume.
-            Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(it)) if it.code == 409) => {
-                volume.commit().await
-            }
-            result => result,
-        }
+        volume.commit().await
     }
 
     async fn relay(&self, volume: &Volume) -> Result<()> {

@@ -1,20 +1,23 @@
-//! The PersistentVolume of a move, and its writes. Each holds only if the volume is as it was read.
-
-use std::path::Path;
+//! The PersistentVolume of a move, and its writes. Each holds only if the volume is in the step in which it was read.
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
+use litek8s_doctor::inspect::Standby;
+use litek8s_protocol::local_path::NODE;
 use litek8s_protocol::local_path::inventory::{GENERATION, Generation};
+use litek8s_protocol::local_path::placement::Placement;
 use litek8s_protocol::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
-use litek8s_protocol::local_path::{self, CREATED, LINK, NODE};
 use serde_json::{Value, json};
 
 use crate::bind::Claim;
 use crate::generations::Generations;
 use crate::inventory::generation_of;
+
+/// How often a write is tried while others write the volume too.
+const MAX_ATTEMPTS: u32 = 5;
 
 #[derive(Clone)]
 pub(super) struct Volume {
@@ -52,8 +55,7 @@ impl Volume {
     }
 
     pub(super) fn location(&self) -> Location<'_> {
-        let entry = self.annotation(LINK).or(self.directory());
-        Location::new(self.annotation(NODE).unwrap_or_default(), entry.unwrap_or_default())
+        self.placement().location()
     }
 
     pub(super) fn target(&self) -> Option<Location<'_>> {
@@ -70,6 +72,10 @@ impl Volume {
         self.target().or(self.ahead())
     }
 
+    pub(super) fn standby(&self) -> Option<Standby> {
+        Standby::of(&self.object, Timestamp::now())
+    }
+
     pub(super) fn started(&self) -> String {
         self.annotation(STARTED).unwrap_or_default().to_owned()
     }
@@ -80,16 +86,7 @@ impl Volume {
 
     /// Whether its directory was made for it, and not imported.
     pub(super) fn is_provisioned(&self) -> bool {
-        self.is_own(self.location().path)
-    }
-
-    fn is_own(&self, entry: &str) -> bool {
-        local_path::provisioned_for(Path::new(entry)) == Some(self.name.as_str())
-    }
-
-    /// A restored backup is not at the path of a `pathPattern`, which the replaced directory keeps.
-    fn follows_pattern(&self, entry: &str) -> bool {
-        self.is_own(entry) && !local_path::is_restored(entry)
+        self.placement().is_provisioned()
     }
 
     pub(super) fn generation(&self) -> u64 {
@@ -104,39 +101,34 @@ impl Volume {
 
     /// Its `spec.local.path` if it had another entry. The path of a `pathPattern` stays the same below the folder.
     pub(super) fn directory_at(&self, entry: &str) -> String {
-        let below = self.annotation(LINK).and_then(|link| self.directory()?.strip_prefix(folder_of(link)));
-        below
-            .filter(|_| self.follows_pattern(entry))
-            .map_or(entry.to_owned(), |below| format!("{}{below}", folder_of(entry)))
+        self.placement().directory_at(entry)
     }
 
     /// Records a move that lets pods run.
     pub(super) async fn prepare(&mut self, target: Location<'_>) -> Result<()> {
-        self.patch(json!({AHEAD: target.to_string(), TARGET: null, STARTED: null, RENEWED: null}), json!({}))
-            .await
+        self.annotate(json!({AHEAD: target.to_string(), TARGET: null, STARTED: null, RENEWED: null})).await
     }
 
     /// Keeps new pods away.
     pub(super) async fn begin(&mut self, target: Location<'_>) -> Result<()> {
         let now = Timestamp::now().to_string();
-        self.patch(json!({AHEAD: null, TARGET: target.to_string(), STARTED: now}), json!({})).await
+        self.annotate(json!({AHEAD: null, TARGET: target.to_string(), STARTED: now})).await
     }
 
     /// The same for only as long as [`Self::renew`] is called.
     pub(super) async fn hold(&mut self, target: Location<'_>) -> Result<()> {
         let now = Timestamp::now().to_string();
-        self.patch(json!({AHEAD: null, TARGET: target.to_string(), STARTED: now, RENEWED: now}), json!({}))
-            .await
+        self.annotate(json!({AHEAD: null, TARGET: target.to_string(), STARTED: now, RENEWED: now})).await
     }
 
     pub(super) async fn renew(&mut self) -> Result<()> {
-        self.patch(json!({RENEWED: format!("{} {}", self.started(), Timestamp::now())}), json!({})).await
+        self.annotate(json!({RENEWED: format!("{} {}", self.started(), Timestamp::now())})).await
     }
 
     pub(super) async fn cancel(&mut self, obsolete: Option<String>) -> Result<()> {
         let annotations =
             json!({AHEAD: null, TARGET: null, STARTED: null, RENEWED: null, OBSOLETE: obsolete});
-        self.patch(annotations, json!({})).await
+        self.annotate(annotations).await
     }
 
     pub(super) async fn commit(&mut self) -> Result<()> {
@@ -150,20 +142,10 @@ impl Volume {
         let generations = Generations::read(&self.client).await?;
         ensure!(self.is_still_moving().await?, "another command has ended this move");
         let generation = generations.next(&self.name, self.generation());
-        let link = self.annotation(LINK).and(Some(target.path)).filter(|entry| self.follows_pattern(entry));
         let node = Api::<Node>::all(self.client.clone()).get(target.node).await?;
-        let annotations = json!({
-            NODE: target.node, LINK: link, GENERATION: generation.to_string(), CREATED: "true",
-            AHEAD: null, TARGET: null, STARTED: null, RENEWED: null, OBSOLETE: obsolete,
-        });
-        let mut spec = json!({
-            "local": {"path": self.directory_at(target.path)},
-            "nodeAffinity": {"required": local_path::node_selector(&node)},
-        });
-        if !self.is_own(target.path) {
-            spec["persistentVolumeReclaimPolicy"] = json!("Retain");
-        }
-        self.patch(annotations, spec).await
+        let mut patch = self.placement().switch(&node, target.path, generation);
+        patch["metadata"]["annotations"][OBSOLETE] = json!(obsolete);
+        self.patch(patch).await
     }
 
     /// Whether it is in the same step of the same move: then it is refreshed, and no pod has had a held volume meanwhile.
@@ -185,12 +167,29 @@ impl Volume {
         Ok(())
     }
 
-    async fn patch(&mut self, annotations: Value, spec: Value) -> Result<()> {
-        let metadata = json!({"resourceVersion": self.object.resource_version(), "annotations": annotations});
-        let patch = Patch::Merge(json!({"metadata": metadata, "spec": spec}));
-        let patched = Api::all(self.client.clone()).patch(&self.name, &PatchParams::default(), &patch).await;
-        self.object = patched.with_context(|| format!("failed to update the volume {}", self.name))?;
-        Ok(())
+    async fn annotate(&mut self, annotations: Value) -> Result<()> {
+        self.patch(json!({"metadata": {"annotations": annotations}})).await
+    }
+
+    /// The server keeps writing the status of a standby, which is no reason to fail.
+    async fn patch(&mut self, mut patch: Value) -> Result<()> {
+        let (volumes, mut attempts) = (Api::all(self.client.clone()), 0);
+        loop {
+            patch["metadata"]["resourceVersion"] = json!(self.object.resource_version());
+            let patched = volumes.patch(&self.name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+            attempts += 1;
+            let is_conflict = matches!(&patched, Err(kube::Error::Api(status)) if status.code == 409);
+            if !is_conflict || attempts == MAX_ATTEMPTS || !self.is_still_moving().await? {
+                self.object =
+                    patched.with_context(|| format!("failed to update the volume {}", self.name))?;
+                return Ok(());
+            }
+        }
+    }
+
+    fn placement(&self) -> Placement<'_> {
+        let directory = self.directory().unwrap_or_default();
+        Placement { name: &self.name, annotations: self.object.annotations(), directory }
     }
 
     fn directory(&self) -> Option<&str> {
@@ -200,8 +199,4 @@ impl Volume {
     fn annotation(&self, key: &str) -> Option<&str> {
         self.object.annotations().get(key).map(String::as_str)
     }
-}
-
-pub(super) fn folder_of(entry: &str) -> &str {
-    entry.rsplit_once('/').unwrap_or_default().0
 }

@@ -5,6 +5,7 @@ use litek8s_client::local_volumes;
 use litek8s_command::AllNamespaces;
 use litek8s_command::output::{Output, columns, describe_size};
 use litek8s_daemon::errln;
+use litek8s_doctor::inspect::Divergence;
 
 use super::other::{self, Other};
 use crate::inventory::{self, Volume};
@@ -20,7 +21,7 @@ pub(super) struct List {
 #[derive(serde::Serialize)]
 #[serde(untagged)]
 enum Row {
-    LocalPath(Volume),
+    LocalPath(Box<Volume>),
     Other(Other),
 }
 
@@ -43,20 +44,27 @@ impl List {
             }
             all => all?,
         };
-        let mut volumes: Vec<Row> =
-            own.into_iter().map(Row::LocalPath).chain(others.into_iter().map(Row::Other)).collect();
+        let mut volumes: Vec<Row> = own
+            .into_iter()
+            .map(Box::new)
+            .map(Row::LocalPath)
+            .chain(others.into_iter().map(Row::Other))
+            .collect();
         if let Some(namespace) = namespace {
             volumes.retain(|row| {
-                let (Row::LocalPath(Volume { claim, .. }) | Row::Other(Other { claim, .. })) = row;
+                let claim = match row {
+                    Row::LocalPath(volume) => &volume.claim,
+                    Row::Other(other) => &other.claim,
+                };
                 claim.as_ref().is_some_and(|claim| claim.starts_with(&format!("{namespace}/")))
             });
         }
-        let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "FREE", "VOLUME", "FOLDER"];
+        let head = ["CLAIM", "NODE", "STATUS", "DATA", "USED", "SIZE", "FREE", "STANDBY", "VOLUME", "FOLDER"];
         Ok(self.output.format.print(columns(head, volumes.iter().map(row)), &volumes)?)
     }
 }
 
-fn row(row: &Row) -> [String; 8] {
+fn row(row: &Row) -> [String; 10] {
     let cells = match row {
         Row::LocalPath(volume) => local_path_cells(volume),
         Row::Other(other) => [
@@ -65,7 +73,9 @@ fn row(row: &Row) -> [String; 8] {
             other.phase.clone(),
             None,
             other.used_bytes.map(describe_size),
+            other.capacity_bytes.map(describe_size),
             other.available_bytes.map(describe_size),
+            None,
             other.name.clone(),
             other.source.clone(),
         ],
@@ -73,9 +83,13 @@ fn row(row: &Row) -> [String; 8] {
     cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }
 
-fn local_path_cells(volume: &Volume) -> [Option<String>; 8] {
+fn local_path_cells(volume: &Volume) -> [Option<String>; 10] {
     let without_object = if volume.expires.is_some() { "Deleted" } else { "Orphan" };
-    let older = if volume.superseded { " (older copy)" } else { "" };
+    let older = match volume.diverged {
+        Some(Divergence::Standby(_)) => " (diverged copy)",
+        _ if volume.superseded => " (older copy)",
+        _ => "",
+    };
     let until = volume.expires.as_ref().map(|time| format!(" until {:.0}", time.0)).unwrap_or_default();
     [
         volume.claim.clone(),
@@ -88,7 +102,9 @@ fn local_path_cells(volume: &Volume) -> [Option<String>; 8] {
             .or(Some(without_object.to_owned())),
         Some(format!("{:?}{until}{older}", volume.data)),
         volume.used_bytes.map(describe_size),
+        volume.capacity_bytes.map(describe_size),
         volume.available_bytes.map(describe_size),
+        volume.standby.as_ref().map(ToString::to_string),
         Some(volume.name.clone()),
         volume.path.parent().map(|folder| folder.display().to_string()),
     ]

@@ -21,6 +21,7 @@ pub(crate) struct Other {
     /// Those that report it as mounted.
     pub(crate) nodes: Vec<String>,
     pub(crate) used_bytes: Option<u64>,
+    pub(crate) capacity_bytes: Option<u64>,
     pub(crate) available_bytes: Option<u64>,
 }
 
@@ -110,6 +111,7 @@ impl Other {
             name: volume.metadata.name.clone(),
             claim: inventory::claim_of(volume),
             phase: volume.status.as_ref().and_then(|status| status.phase.clone()),
+            capacity_bytes: inventory::capacity_of(volume),
             source: sources.into_iter().flatten().next(),
             ..Self::default()
         }

@@ -142,7 +142,7 @@ pub(super) fn print_way_back(steps: &[Step<'_>], all: &[Volume]) {
     if !claims.is_empty() {
         let (claims, ids) = (claims.join(" "), ids.join(","));
         outln!(
-            "The previous data is kept. To switch back to it, run `litek8s restore claim {claims} --point {ids}`."
+            "The previous data is kept, with any writes that the restore point lacks. To switch back to it, run `litek8s restore claim {claims} --point {ids}`."
         );
         outln!("When you no longer need it, run `litek8s restore discard {ids}`.");
     }

@@ -85,3 +85,33 @@ fn a_backup_says_what_it_lacks_and_whose_it_is() {
         ]
     );
 }
+
+#[test]
+fn a_standby_is_listed_but_is_no_newer_point_while_its_volume_is_there() {
+    let status = json!({"node": "b", "path": "/s/v", "state": "Behind", "moment": day(5).to_string()});
+    let annotations = json!({litek8s_protocol::local_path::standby::STATUS: status.to_string()});
+    let object = from_value(json!({"metadata": {"annotations": annotations}})).unwrap();
+    for (data, is_newer) in [(Data::Present, false), (Data::Unknown, true), (Data::Missing, true)] {
+        let standby = litek8s_doctor::inspect::Standby::of(&object, day(6));
+        let bound = Volume { phase: Some("Bound".to_owned()), standby, ..directory("pvc-1_n_db", data) };
+        let points = collect(&catalog(), &[], &[bound], &[]);
+        let (all, backup) = (Vec::from_iter(&points), points.iter().find(|it| it.id == "backup-4").unwrap());
+        assert_eq!(points.iter().find(|it| it.kind == Kind::Standby).unwrap().time, Some(day(5)));
+        assert!(newest_copy(&all, None).is_none());
+        assert_eq!(newer(&all, backup).iter().any(|it| it.kind == Kind::Standby), is_newer, "{data:?}");
+    }
+}
+
+#[test]
+fn a_copy_that_was_replaced_says_whose_missing_writes_it_has() {
+    for (diverged, kind, words) in [
+        (Divergence::Standby(day(5)), Kind::DivergedCopy, "writes that the standby lacked"),
+        (Divergence::Backup, Kind::OlderCopy, "writes that the backup lacked"),
+    ] {
+        let left =
+            Volume { superseded: true, diverged: Some(diverged), ..directory("pvc-1_n_db", Data::Present) };
+        let points = points(left, Some(6));
+        let point = points.iter().find(|it| it.kind == kind).unwrap();
+        assert!(point.notes()[0].contains(words) && !point.is_candidate, "{point}");
+    }
+}

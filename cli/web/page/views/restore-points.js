@@ -9,6 +9,8 @@ const MAX_ROWS = 100;
 /** @type {Record<string, string>} */
 const KINDS = {
   backup: "Backup",
+  standby: "Standby",
+  divergedCopy: "Diverged copy",
   trash: "Copy in the trash",
   olderCopy: "Older copy",
   unusedCopy: "Unused copy",
@@ -30,12 +32,13 @@ export function restorePoints({ namespace, name }) {
 }
 
 /** @param {RestorePoint} point */
-function item({ id, kind, node, time, bytes, expires, damaged, excluded, owner }) {
+function item({ id, kind, node, time, bytes, expires, damaged, excluded, owner, diverged }) {
   const facts = [
     time && `${age(Date.parse(time) / 1000)} ago`,
     bytes !== null && quantity(bytes, "B"),
     kind !== "backup" && `on ${node}`,
     excluded.length > 0 && `without ${excluded.join(", ")}`,
+    diverged && `has any writes that the ${diverged.from} lacked`,
     owner && `made by ${owner}`,
     expires && `erased by ${new Date(expires).toLocaleString()}`,
   ];

@@ -1,4 +1,4 @@
-// Claims, with the fill that their nodes report, and their last backups.
+// Claims, with the fill that their nodes report, their standbys and their last backups.
 
 import { use } from "../api.js";
 import { chainTable } from "../chain.js";
@@ -8,9 +8,9 @@ import { NO_METRICS, instant } from "../metrics.js";
 import { block, diskFill, empty, pill, table, when } from "../parts.js";
 import { restorePoints } from "./restore-points.js";
 
-const ABOUT = { title: "Volumes", kinds: ["PersistentVolumeClaim"], columns: ["Status", "Node", "Class", "Size", "File system", "Last backup"] };
+const ABOUT = { title: "Volumes", kinds: ["PersistentVolumeClaim"], columns: ["Status", "Node", "Class", "Size", "Usage", "Standby", "Last backup"] };
 const MAX_ROWS = 300;
-const NOTE = "Local volumes share their node's file system. Usage is measured only while a pod uses the PVC.";
+const NOTE = "A local volume is compared with its PVC's size, or with its node's disk if that has less room. Usage is measured only while a pod uses the PVC.";
 
 export function volumesView() {
   const [used, free] = ["used", "available"].map((figure) =>
@@ -21,7 +21,7 @@ export function volumesView() {
     chainTable({ ...ABOUT, details: restorePoints, note: [note, withoutClaim(unbound)] }, claims, notices, (claim) => {
       const key = `${claim.namespace} ${claim.name}`;
       const filled = diskFill(used.values.get(key), free.values.get(key));
-      return [claim.phase, claim.nodes.join(", "), claim.class, claim.capacity, filled, lastBackup(claim)];
+      return [claim.phase, claim.nodes.join(", "), claim.class, claim.capacity, filled, standbyCopy(claim), lastBackup(claim)];
     }),
   );
 }
@@ -32,6 +32,16 @@ function withoutClaim(volumes) {
     h("tr", { key: name }, [name, phase, nodes.join(", "), claim].map((cell) => h("td", {}, cell)));
   const columns = ["PersistentVolume", "Status", "Node", "Reserved for"];
   return volumes.length > 0 && block("Volumes without a PVC", table(columns, volumes.slice(0, MAX_ROWS).map(row)));
+}
+
+/** @param {Claim} claim */
+function standbyCopy({ standby }) {
+  if (!standby) return null;
+  const { node, state, moment, message } = standby;
+  const old = state === "Idle" ? "up to date" : moment && `${age(Date.parse(moment) / 1000)} old`;
+  const tone = ["Pending", "Behind", "Unknown"].includes(state) ? "warn" : "idle";
+  const label = state !== "Idle" && state !== "Following" && pill(tone, state.toLowerCase());
+  return h("span", { title: message || (moment ?? "") }, [node, old].filter(Boolean).join(", "), " ", label);
 }
 
 /** @param {Claim} claim */

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Servic
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
 use litek8s_doctor::inspect::objects::{is_endpoint_ready, key, ports, service_of, title};
-use litek8s_doctor::inspect::{Finding, LastBackup, Severity, Snapshot};
+use litek8s_doctor::inspect::{Finding, LastBackup, Severity, Snapshot, Standby};
 use litek8s_podspec::matches_node_selector;
 use serde::Serialize;
 
@@ -66,6 +66,7 @@ struct Claim {
     /// Those that can mount it; none if all can.
     nodes: Vec<String>,
     backup: Option<LastBackup>,
+    standby: Option<Standby>,
 }
 
 pub(crate) fn inventory(cluster: &Snapshot, findings: &[Finding]) -> Inventory {
@@ -184,5 +185,6 @@ fn claim(cluster: &Snapshot, claim: &PersistentVolumeClaim) -> Claim {
         capacity: status.and_then(|status| Some(status.capacity.as_ref()?.get("storage")?.0.clone())),
         volume: spec.and_then(|spec| spec.volume_name.clone()),
         backup: cluster.last_backup(claim),
+        standby: volume.and_then(|volume| Standby::of(volume, cluster.now)),
     }
 }
