@@ -1,13 +1,16 @@
-//! Runs the scheduler and the volume binder on the leader. All decisions are those of `litek8s_scheduler`; this loop
-//! feeds it the store's history and executes its tasks in parallel. Nothing is polled.
+//! Runs the scheduler, the volume binder and the controller of standby copies on the leader. All decisions are those of `litek8s_scheduler`; this loop
+//! feeds it the store's history and executes its tasks in parallel.
 
 mod execute;
+mod read;
+mod standbys;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_machinery::json::without_managed_fields;
-use litek8s_scheduler::{Attempt, Binder, Change, CsiKind, Item, Key, Kind, LocalPath, Outcome, Scheduler};
+use litek8s_scheduler::{
+    Attempt, Binder, Change, CsiKind, Item, Key, Kind, LocalPath, Outcome, Scheduler, StandbyItem,
+};
 use litek8s_store::{Event, EventKind, Expired, GroupResource, Object, Revision, View};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -18,6 +21,8 @@ use crate::coalescing::Coalescing;
 use crate::decoding;
 use crate::options::ControllerOptions;
 use execute::Executor;
+use read::{read, read_all, read_local_path_config};
+use standbys::LazyStandbys;
 
 /// How many of the scheduler's tasks are in flight; their writes share log entries.
 const MAX_ATTEMPTS: usize = 64;
@@ -59,12 +64,14 @@ pub(crate) async fn run(api: Arc<Api>, settings: Settings, term: u64, over: Canc
 struct Session {
     scheduler: Option<Scheduler>,
     binder: Binder,
+    standbys: LazyStandbys,
     /// The revision up to which changes were applied.
     cursor: Revision,
     started: Instant,
     executor: Arc<Executor>,
     attempts: JoinSet<(Attempt, Outcome)>,
     items: JoinSet<(Item, Outcome)>,
+    standby_items: JoinSet<(StandbyItem, Outcome)>,
 }
 
 impl Session {
@@ -72,23 +79,15 @@ impl Session {
         let mut session = Self {
             scheduler: settings.schedules.then(|| Scheduler::new(settings.local_path)),
             binder: Binder::new(settings.local_path),
+            standbys: LazyStandbys::new(settings.local_path),
             cursor: view.revision(),
             started: Instant::now(),
             executor,
             attempts: JoinSet::new(),
             items: JoinSet::new(),
+            standby_items: JoinSet::new(),
         };
-        for namespace in litek8s_protocol::local_path::config::NAMESPACES {
-            for object in view.list(&GroupResource::new("", "configmaps"), Some(namespace)) {
-                session.apply_local_path_config(object, true);
-            }
-        }
-        for kind in Kind::ALL {
-            let (group, plural) = kind.resource();
-            for object in view.list(&GroupResource::new(group, plural), None) {
-                session.apply(kind, object, Some(&object.json));
-            }
-        }
+        read_all(view, &mut |change| session.apply(change));
         for &kind in CsiKind::ALL {
             let (group, plural) = kind.resource();
             for object in view.list(&GroupResource::new(group, plural), None) {
@@ -101,13 +100,14 @@ impl Session {
     /// Works until the store shuts down or the history has moved on.
     async fn follow(mut self, api: &Api) -> Result<(), Expired> {
         let mut applied = Coalescing::new(api.replica.applied());
-        let (mut attempt, mut item) = (None, None);
+        let (mut attempt, mut item, mut standby) = (None, None, None);
         loop {
             applied.mark_seen();
             if let Err(expired) = self.catch_up(&api.replica.view()) {
                 // The next list must show the bindings that are in flight, or their room would be given twice.
                 self.attempts.join_all().await;
                 self.items.join_all().await;
+                self.standby_items.join_all().await;
                 return Err(expired);
             }
             // Only now, when the changes that a task has made are applied, may its outcome be.
@@ -118,13 +118,18 @@ impl Session {
             if let Some((id, outcome)) = item.take() {
                 self.binder.finish(id, outcome, now);
             }
-            self.start_tasks(now);
+            if let (Some(standbys), Some((id, outcome))) = (&mut self.standbys.controller, standby.take()) {
+                standbys.finish(id, outcome, now);
+            }
+            self.start_tasks(now, api.clock.now());
             let (due, started) = (self.next_due(), self.started);
-            let is_writing = !self.attempts.is_empty() || !self.items.is_empty();
+            let is_writing =
+                !self.attempts.is_empty() || !self.items.is_empty() || !self.standby_items.is_empty();
             tokio::select! {
                 changed = applied.changed(is_writing) => if changed.is_err() { return Ok(()) },
                 Some(joined) = self.attempts.join_next() => attempt = unwind(joined),
                 Some(joined) = self.items.join_next() => item = unwind(joined),
+                Some(joined) = self.standby_items.join_next() => standby = unwind(joined),
                 () = async { match due {
                     Some(due) if due <= now => tokio::task::yield_now().await,
                     Some(due) => tokio::time::sleep_until(started + due).await,
@@ -137,51 +142,30 @@ impl Session {
     fn catch_up(&mut self, view: &View) -> Result<(), Expired> {
         loop {
             let events = view.events_after(self.cursor, CHANGES)?;
-            let Some(last) = events.last() else { return Ok(()) };
+            let Some(last) = events.last() else {
+                self.standbys.start_if_needed(view);
+                return Ok(());
+            };
             self.cursor = last.revision;
             for event in &events {
-                self.apply_local_path_config(&event.object, event.kind != EventKind::Deleted);
+                let exists = event.kind != EventKind::Deleted;
+                self.standbys.apply_lease(&event.object, exists);
                 let GroupResource { group, resource } = &event.object.key.resource;
                 if let Some(kind) = Kind::of_resource(group, resource).filter(|kind| matters(*kind, event)) {
-                    let json = (event.kind != EventKind::Deleted).then_some(&*event.object.json);
-                    self.apply(kind, &event.object, json);
+                    self.apply(&read(kind, &event.object, exists));
                 } else if let Some(kind) = CsiKind::of_resource(group, resource) {
-                    self.apply_csi(kind, &event.object, event.kind != EventKind::Deleted);
+                    self.apply_csi(kind, &event.object, exists);
+                } else if let Some(change) = read_local_path_config(&event.object, exists) {
+                    self.apply(&change);
                 }
             }
         }
     }
 
-    /// Ignores any other object.
-    fn apply_local_path_config(&mut self, object: &Object, exists: bool) {
-        use litek8s_protocol::local_path::config::{NAME, NAMESPACES};
-        let (namespace, name) = (&*object.key.namespace, &*object.key.name);
-        if name == NAME
-            && NAMESPACES.contains(&namespace)
-            && object.key.resource == GroupResource::new("", "configmaps")
-        {
-            let change =
-                Change::local_path_config(Key::new(namespace, name), exists.then_some(&*object.json));
-            self.scheduler.iter_mut().for_each(|scheduler| scheduler.apply(&change));
-            self.binder.apply(&change);
-        }
-    }
-
-    fn apply(&mut self, kind: Kind, object: &Object, json: Option<&[u8]>) {
-        let key = Key { namespace: object.key.namespace.clone(), name: object.key.name.clone() };
-        let mended = |_| Change::parse(kind, key.clone(), Some(&*decoding::stored_json(object)));
-        // Only of pods: the binder reads the managers of a PersistentVolume.
-        let json =
-            json.map(|json| if kind == Kind::Pod { without_managed_fields(json) } else { json.into() });
-        let parsed = Change::parse(kind, key.clone(), json.as_deref()).or_else(mended);
-        let change = parsed.unwrap_or_else(|error| {
-            tracing::warn!(?kind, %key, %error, "failed to read an object for scheduling, ignoring its content");
-            Change::unreadable(kind, key)
-        });
-        if let Some(scheduler) = &mut self.scheduler {
-            scheduler.apply(&change);
-        }
-        self.binder.apply(&change);
+    fn apply(&mut self, change: &Change) {
+        self.scheduler.iter_mut().for_each(|scheduler| scheduler.apply(change));
+        self.binder.apply(change);
+        self.standbys.apply(change);
     }
 
     fn apply_csi(&mut self, kind: CsiKind, object: &Object, exists: bool) {
@@ -195,7 +179,7 @@ impl Session {
         }
     }
 
-    fn start_tasks(&mut self, now: Duration) {
+    fn start_tasks(&mut self, now: Duration, time: jiff::Timestamp) {
         for _ in 0..BATCH {
             if self.attempts.len() < MAX_ATTEMPTS
                 && let Some(task) = self.scheduler.as_mut().and_then(|scheduler| scheduler.next_task(now))
@@ -207,6 +191,11 @@ impl Session {
             {
                 self.items.spawn(self.executor.clone().for_binder(task));
             }
+            if self.standby_items.len() < MAX_ITEMS
+                && let Some(task) = self.standbys.controller.as_mut().and_then(|it| it.next_task(now, time))
+            {
+                self.standby_items.spawn(self.executor.clone().for_binder(task));
+            }
         }
     }
 
@@ -214,7 +203,9 @@ impl Session {
     fn next_due(&self) -> Option<Duration> {
         let scheduler = self.scheduler.as_ref().filter(|_| self.attempts.len() < MAX_ATTEMPTS);
         let binder = self.binder.next_due().filter(|_| self.items.len() < MAX_ITEMS);
-        scheduler.and_then(Scheduler::next_due).into_iter().chain(binder).min()
+        let standbys = self.standbys.controller.as_ref().filter(|_| self.standby_items.len() < MAX_ITEMS);
+        let standbys = standbys.and_then(|standbys| standbys.next_due());
+        scheduler.and_then(Scheduler::next_due).into_iter().chain(binder).chain(standbys).min()
     }
 }
 

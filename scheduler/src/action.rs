@@ -68,6 +68,10 @@ pub enum Action {
     },
     /// Deletes an object with its default grace period. It is no failure if the object is gone.
     Delete(Reference),
+    /// The same without a grace period, so that it does not wait for its node.
+    DeleteAtOnce(Reference),
+    /// Activates the feature gate of standby copies. This fails until all servers know them.
+    EnableStandbys,
     /// Records an Event. This never fails.
     Record(Event),
 }

@@ -12,7 +12,7 @@ use crate::affinity::AffinityFilter;
 use crate::cluster::{Cluster, Host};
 use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
 use crate::node::{KERNEL_FEATURE_MISSING_TAINT, NodeInfo};
-use crate::pod::PodInfo;
+use crate::pod::{ClaimUse, PodInfo};
 use crate::queue::Cause;
 use crate::spread::SpreadFilter;
 use crate::volumes::VolumeFilter;
@@ -111,6 +111,16 @@ pub(crate) struct Filter<'a> {
 impl<'a> Filter<'a> {
     /// Fails with the reason if the pod can run on no node, whatever nodes there are.
     pub(crate) fn new(cluster: &'a Cluster, pod: &'a PodInfo, spec: &'a PodSpec) -> Result<Self, String> {
+        Self::ignoring(cluster, pod, spec, &|_| false)
+    }
+
+    /// The same as if the pod did not have some of its claims.
+    pub(crate) fn ignoring(
+        cluster: &'a Cluster,
+        pod: &'a PodInfo,
+        spec: &'a PodSpec,
+        is_ignored: &dyn Fn(&ClaimUse) -> bool,
+    ) -> Result<Self, String> {
         if spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
             return Err("spec.resourceClaims (dynamic resource allocation) is not supported".to_owned());
         }
@@ -125,7 +135,7 @@ impl<'a> Filter<'a> {
             pod,
             spec,
             only_node: only_node(spec),
-            volumes: VolumeFilter::new(cluster, pod)?,
+            volumes: VolumeFilter::new(cluster, pod, is_ignored)?,
             spread: SpreadFilter::new(cluster, pod, spec),
             affinity: AffinityFilter::new(cluster, pod),
             nominated,

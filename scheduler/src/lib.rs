@@ -1,6 +1,6 @@
-//! The scheduler and the volume binder as pure code.
+//! The scheduler, the volume binder and the controller of standby copies as pure code.
 //!
-//! Both are state machines with the same three calls. `apply` takes a [`Change`] of the cluster, `next_task` returns
+//! All are state machines with the same three calls. `apply` takes a [`Change`] of the cluster, `next_task` returns
 //! the writes to make, and `finish` takes their [`Outcome`]. Tasks may run in parallel. The caller must apply the
 //! changes that a task made before it calls `finish`. Time is an argument: a `Duration` since any fixed moment.
 //!
@@ -29,6 +29,7 @@ mod volumes;
 
 mod binder;
 mod scheduler;
+mod standby;
 
 pub use action::{Action, Event, EventType, Outcome, Task};
 pub use binder::{Binder, Item};
@@ -36,6 +37,7 @@ pub use csi::CsiKind;
 pub use object::{Change, Key, Kind, Reference};
 pub use queue::Attempt;
 pub use scheduler::{SCHEDULER_NAME, Scheduler};
+pub use standby::{StandbyItem, Standbys};
 
 /// Who provisions the volumes of classes with the provisioner `rancher.io/local-path`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

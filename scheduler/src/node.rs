@@ -8,6 +8,7 @@ use litek8s_podspec::{Labels, Resources};
 use litek8s_protocol::local_path;
 use litek8s_protocol::local_path::inventory::{GENERATION_PREFIX, Inventory};
 use litek8s_protocol::local_path::space::Space;
+use litek8s_protocol::local_path::standby::node::{Assignment, SUPPORTED, assignments};
 
 use crate::fault::{Fault, NETWORK_UNAVAILABLE_TAINT};
 use crate::{Key, Kind, Reference};
@@ -39,6 +40,10 @@ pub(crate) struct NodeInfo {
     pub(crate) local_path: LocalPathState,
     /// The room for `local-path` volumes. It changes no filter's answer, and gives the binder nothing to do.
     pub(crate) space: Space,
+    /// Whether its agent can send and keep standby copies.
+    pub(crate) keeps_standbys: bool,
+    /// What it is to do for them, by group.
+    pub(crate) assignments: BTreeMap<String, Assignment>,
 }
 
 /// The annotations of [`local_path`] on a Node.
@@ -93,6 +98,8 @@ impl NodeInfo {
             images: images.collect(),
             local_path: LocalPathState::new(&annotations),
             space: Space::of(&annotations),
+            keeps_standbys: annotations.get(SUPPORTED).is_some_and(|value| value == "true"),
+            assignments: assignments(&annotations),
         }
     }
 

@@ -7,6 +7,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use litek8s_podspec::Labels;
 use litek8s_protocol::local_path::config::Config;
+use litek8s_protocol::local_path::standby;
 use serde::Deserialize;
 use serde_json::from_slice;
 
@@ -133,7 +134,7 @@ pub struct Change {
 /// The new state of an object; `None` if it is gone.
 #[derive(Debug)]
 pub(crate) enum Object {
-    Namespace(Option<Labels>),
+    Namespace(Option<Namespace>),
     Node(Option<Arc<NodeInfo>>),
     Class(Option<Arc<Class>>),
     LocalPathConfig(Option<Arc<Config>>),
@@ -162,9 +163,7 @@ impl Change {
             text.map(serde_json::from_str).transpose()
         }
         let object = match kind {
-            Kind::Namespace => {
-                Object::Namespace(read::<Labelled>(json)?.map(|it| it.metadata.labels.unwrap_or_default()))
-            }
+            Kind::Namespace => Object::Namespace(read(json)?.map(Namespace::new)),
             Kind::Node => Object::Node(read(json)?.map(|it| Arc::new(NodeInfo::new(&key, it)))),
             Kind::StorageClass => Object::Class(read(json)?.map(|it| Arc::new(Class::new(it)))),
             Kind::PersistentVolume => Object::Volume(read(json)?.map(|it| Arc::new(Volume::new(&key, it)))),
@@ -209,6 +208,21 @@ impl Change {
 #[derive(Deserialize)]
 struct Labelled {
     metadata: ObjectMeta,
+}
+
+/// A Namespace.
+#[derive(Debug)]
+pub(crate) struct Namespace {
+    pub(crate) labels: Labels,
+    /// Its [`standby::ANNOTATION`].
+    pub(crate) standby: Option<String>,
+}
+
+impl Namespace {
+    fn new(Labelled { metadata }: Labelled) -> Self {
+        let standby = metadata.annotations.and_then(|mut all| all.remove(standby::ANNOTATION));
+        Self { labels: metadata.labels.unwrap_or_default(), standby }
+    }
 }
 
 /// Any object with `spec.selector`.

@@ -1,4 +1,4 @@
-//! What scheduling needs of a Pod. The spec is kept only until the pod has a node.
+//! What scheduling needs of a Pod. The spec is kept only until the pod has a node, unless it has claims.
 
 mod parse;
 
@@ -28,6 +28,8 @@ pub(crate) struct PodInfo {
     pub(crate) ports: Vec<HostPort>,
     pub(crate) affinity: Option<Box<Terms>>,
     pub(crate) claims: Vec<ClaimUse>,
+    /// Present if it has claims, to find a node for their standbys. Only the fields of [`parse`].
+    pub(crate) spec: Option<Box<PodSpec>>,
     pub(crate) node: Option<String>,
     /// In seconds since 1970.
     pub(crate) start_time: Option<i64>,
@@ -89,6 +91,7 @@ impl PodInfo {
             ports: podspec::host_ports(&spec),
             affinity: spec.affinity.as_ref().and_then(|it| Terms::new(it, &key.namespace)).map(Box::new),
             claims: claims.collect(),
+            spec: spec.volumes.iter().flatten().next().map(|_| Box::new(spec.clone())),
             node: non_empty(spec.node_name.clone()),
             start_time: status.start_time.as_ref().map(|time| time.0.as_second()),
             terminating: metadata.deletion_timestamp.is_some(),

@@ -48,8 +48,9 @@ impl Scheduler {
                     self.queue.notify(Cause::NodeChanged);
                 }
             }
-            Object::Namespace(labels) => {
-                if replace(&mut cluster.namespaces, name, labels.as_ref()) != *labels {
+            Object::Namespace(namespace) => {
+                let labels = namespace.as_ref().map(|namespace| &namespace.labels);
+                if replace(&mut cluster.namespaces, name, labels).as_ref() != labels {
                     self.queue.notify(Cause::PodsChanged);
                 }
             }

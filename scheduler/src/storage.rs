@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::{
-    NodeSelector, PersistentVolume, PersistentVolumeClaim, TopologySelectorTerm,
+    NodeSelector, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition,
+    TopologySelectorTerm,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -13,6 +14,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use litek8s_podspec::{self as podspec, Labels, quantity};
 use litek8s_protocol::local_path;
 use litek8s_protocol::local_path::config::{self, Config};
+use litek8s_protocol::local_path::inventory::Generation;
+use litek8s_protocol::local_path::placement::Placement;
 use serde_json::{Value, json};
 
 use crate::csi::Csi;
@@ -40,6 +43,8 @@ pub(crate) struct Claim {
     pub(crate) labels: Labels,
     pub(crate) annotations: Labels,
     pub(crate) controller_uid: Option<String>,
+    /// Whether it belongs to a pod, and is deleted with that.
+    pub(crate) is_ephemeral: bool,
     pub(crate) terminating: bool,
     /// `None` asks for the default class, an empty name for none.
     pub(crate) class: Option<String>,
@@ -53,6 +58,7 @@ pub(crate) struct Claim {
     pub(crate) phase: String,
     /// `status.accessModes`.
     pub(crate) bound_access_modes: Vec<String>,
+    pub(crate) conditions: Vec<PersistentVolumeClaimCondition>,
     /// Whether it asks for more than `status.capacity`.
     pub(crate) is_expanding: bool,
 }
@@ -69,6 +75,7 @@ impl Claim {
         Self {
             reference,
             labels: metadata.labels.unwrap_or_default(),
+            is_ephemeral: owners.clone().any(|owner| owner.kind == "Pod"),
             controller_uid: owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid),
             terminating: metadata.deletion_timestamp.is_some(),
             class: annotations.get(LEGACY_CLASS).cloned().or(spec.storage_class_name),
@@ -82,6 +89,7 @@ impl Claim {
             has_data_source: spec.data_source.is_some() || spec.data_source_ref.is_some(),
             phase: status.phase.unwrap_or_default(),
             bound_access_modes: status.access_modes.unwrap_or_default(),
+            conditions: status.conditions.unwrap_or_default(),
             annotations,
         }
     }
@@ -170,6 +178,17 @@ impl Volume {
         &self.reference.key.name
     }
 
+    /// Where it is, if it is of `local-path`.
+    pub(crate) fn placement(&self) -> Placement<'_> {
+        let directory = self.path.as_deref().unwrap_or_default();
+        Placement { name: self.name(), annotations: &self.annotations, directory }
+    }
+
+    /// `None` unless it is of `local-path`.
+    pub(crate) fn generation(&self) -> Option<Generation> {
+        Generation::of(&self.annotations, self.path.as_ref()?)
+    }
+
     pub(crate) fn is_reachable_from(&self, node: &NodeInfo) -> bool {
         self.node_affinity.as_ref().is_none_or(|it| podspec::matches_node_selector(it, &node.identity))
     }
@@ -231,6 +250,8 @@ pub(crate) struct Class {
     pub(crate) node_path: Option<String>,
     /// The parameter `pathPattern`: where in that folder.
     pub(crate) path_pattern: Option<String>,
+    /// Its [`local_path::standby::ANNOTATION`].
+    pub(crate) standby: Option<String>,
     /// The parameter or annotation `allowUnsafePathPattern`.
     pub(crate) allows_unsafe_path: bool,
     allowed_topologies: Vec<TopologySelectorTerm>,
@@ -248,6 +269,7 @@ impl Class {
             reclaim_policy: class.reclaim_policy.unwrap_or_else(|| "Delete".to_owned()),
             waits_for_consumer: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"),
             mount_options: class.mount_options,
+            standby: annotations.get(local_path::standby::ANNOTATION).cloned(),
             allows_unsafe_path,
             path_pattern: non_empty(class.parameters.as_ref().and_then(|it| it.get("pathPattern").cloned())),
             node_path: non_empty(class.parameters.and_then(|mut parameters| parameters.remove("nodePath"))),

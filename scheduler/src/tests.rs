@@ -8,13 +8,14 @@ mod local_path;
 mod placement;
 mod preemption;
 mod properties;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::{Action, Binder, Change, Event, Key, Kind, LocalPath, Outcome, Reference, Scheduler};
+use crate::{Action, Binder, Change, Event, Key, Kind, LocalPath, Outcome, Reference, Scheduler, Standbys};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -27,6 +28,8 @@ struct World {
     revision: u64,
     scheduler: Scheduler,
     binder: Binder,
+    /// Only the tests of standbys have it, and run it.
+    standbys: Option<Standbys>,
     now: Duration,
     events: Vec<Event>,
     /// How many of the next actions are refused.
@@ -57,6 +60,7 @@ impl World {
             revision: 0,
             scheduler: Scheduler::new(LocalPath::BuiltIn),
             binder: Binder::new(LocalPath::BuiltIn),
+            standbys: None,
             now: Duration::ZERO,
             events: Vec::new(),
             refusals: 0,
@@ -84,6 +88,7 @@ impl World {
         let change = change.unwrap_or_else(|_| Change::unreadable(kind, key));
         self.scheduler.apply(&change);
         self.binder.apply(&change);
+        self.standbys.iter_mut().for_each(|standbys| standbys.apply(&change));
     }
 
     /// Creates or patches an object. One that is being deleted goes with its last finalizer.
@@ -220,6 +225,13 @@ impl World {
                 self.delete(target.kind, &target.key.to_string());
                 return Some(());
             }
+            Action::DeleteAtOnce(target) => {
+                if self.current(&target).is_some() {
+                    self.remove(target.kind, &target.key.to_string());
+                }
+                return Some(());
+            }
+            Action::EnableStandbys => return Some(()),
             Action::Record(event) => {
                 self.events.push(event);
                 return Some(());

@@ -64,7 +64,11 @@ impl Choice<'_> {
 
 impl<'a> VolumeFilter<'a> {
     /// Fails with the reason if a claim rules out all nodes.
-    pub(crate) fn new(cluster: &'a Cluster, pod: &'a PodInfo) -> Result<Self, String> {
+    pub(crate) fn new(
+        cluster: &'a Cluster,
+        pod: &'a PodInfo,
+        is_ignored: &dyn Fn(&ClaimUse) -> bool,
+    ) -> Result<Self, String> {
         let mut filter = Self {
             storage: &cluster.storage,
             volumes: Vec::new(),
@@ -75,7 +79,7 @@ impl<'a> VolumeFilter<'a> {
             limits: LimitFilter::new(&cluster.storage, pod),
         };
         for (index, used) in pod.claims.iter().enumerate() {
-            if pod.claims[..index].iter().all(|earlier| earlier.key != used.key) {
+            if !is_ignored(used) && pod.claims[..index].iter().all(|earlier| earlier.key != used.key) {
                 filter.add(usable_claim(&cluster.storage, pod, used)?)?;
             }
         }

@@ -43,6 +43,8 @@ pub const KEY_ROTATION: Feature = Feature { name: "key-rotation", witnesses: tru
 
 /// A member cannot be dialled, so calls reach it over its own connections or through others.
 pub const SERVERS_BEHIND_NAT: Feature = Feature { name: "servers-behind-nat", witnesses: true };
+/// Local volumes have standby copies. A leader of 0.4.0 would leave their status outdated, and a handover unfinished.
+pub const STANDBY_COPIES: Feature = Feature::new("standby-copies");
 
 /// The member's certificate has its ID. It is never activated: older members ignore the ID.
 pub(crate) const MEMBER_IDS: Feature = Feature { name: "member-ids", witnesses: true };
@@ -54,6 +56,7 @@ const KNOWN: &[Feature] = &[
     SERVERS_BEHIND_NAT,
     MEMBER_IDS,
     KEY_ROTATION,
+    STANDBY_COPIES,
     // A server of 0.4.0 uses these only while every member lists them.
     Feature::new("cluster-settings"),
     Feature::new("node-keys"),

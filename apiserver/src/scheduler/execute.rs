@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
+use litek8s_cluster::features::{self, STANDBY_COPIES};
 use litek8s_machinery::object::condition::{self, Condition};
 use litek8s_machinery::object::metadata;
 use litek8s_machinery::patch;
 use litek8s_machinery::status::{Reason, Status};
-use litek8s_scheduler::{
-    Action, Attempt, Event, EventType, Item, Kind, Outcome, Reference, SCHEDULER_NAME, Task,
-};
+use litek8s_scheduler::{Action, Attempt, Event, EventType, Kind, Outcome, Reference, SCHEDULER_NAME, Task};
 use litek8s_store::{GroupResource, Object, ObjectKey};
 use serde_json::{Value, json};
 
@@ -55,7 +54,8 @@ impl Executor {
         (task.id, self.run(&self.scheduler, task.actions, task.on_failure).await)
     }
 
-    pub(super) async fn for_binder(self: Arc<Self>, task: Task<Item>) -> (Item, Outcome) {
+    /// Also for the controller of standby copies.
+    pub(super) async fn for_binder<Item>(self: Arc<Self>, task: Task<Item>) -> (Item, Outcome) {
         (task.id, self.run(&self.binder, task.actions, task.on_failure).await)
     }
 
@@ -100,15 +100,22 @@ impl Executor {
             Action::Patch { target, subresource, patch } => {
                 self.edit(identity, &target, subresource, &|object| patch::merge(object, &patch)).await
             }
-            Action::Delete(target) => match self.get(&target) {
-                Some(object) => internal.delete(&self.served(target.kind)?, &object, "", false).await,
-                None => Ok(()),
-            },
+            Action::Delete(target) => self.delete(identity, &target, false).await,
+            Action::DeleteAtOnce(target) => self.delete(identity, &target, true).await,
+            // Not as a conflict, which is retried without a word.
+            Action::EnableStandbys => features::activate(&self.api.replica, now, STANDBY_COPIES)
+                .await
+                .map_err(|status| Status::service_unavailable(status.message)),
             Action::Record(event) => {
                 self.record(identity, event).await;
                 Ok(())
             }
         }
+    }
+
+    async fn delete(&self, identity: &Identity, target: &Reference, at_once: bool) -> Result<(), Status> {
+        let Some(object) = self.get(target) else { return Ok(()) };
+        self.internal(identity).delete(&self.served(target.kind)?, &object, "", at_once).await
     }
 
     async fn edit(

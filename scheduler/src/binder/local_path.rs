@@ -155,7 +155,7 @@ fn create(
 }
 
 /// Whether its node may still create its directory.
-pub(super) fn is_new(volume: &Volume) -> bool {
+pub(crate) fn is_new(volume: &Volume) -> bool {
     volume.annotations.get(CREATED).is_some_and(|created| created == "false")
 }
 
@@ -172,7 +172,7 @@ pub(super) fn mounted_by(binder: &Binder, pod: &PodInfo) -> Vec<String> {
 }
 
 /// The node of a volume that this provisioner made.
-pub(super) fn node_of(volume: &Volume) -> Option<&str> {
+pub(crate) fn node_of(volume: &Volume) -> Option<&str> {
     volume.annotations.get(NODE).filter(|_| volume.path.is_some()).map(String::as_str)
 }
 

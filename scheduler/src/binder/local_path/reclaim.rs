@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use litek8s_protocol::local_path::inventory::{GENERATION, GENERATION_PREFIX, Generation};
+use litek8s_protocol::local_path::inventory::{GENERATION, GENERATION_PREFIX};
 use litek8s_protocol::local_path::transfer::{AHEAD, Location, OBSOLETE, RENEWED, STARTED, TARGET};
 use litek8s_protocol::local_path::{
-    CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, LINK, RESTORE_PREFIX,
+    CREATED, DELETE_PREFIX, DELETED, DELETED_PREFIX, FINALIZER, RESTORE_PREFIX,
 };
 use serde_json::{Map, Value, json};
 
@@ -25,16 +25,12 @@ use crate::{Action, Event};
 const MAX_REQUESTS: usize = 32;
 
 pub(super) fn location(volume: &Volume) -> Option<Location<'_>> {
-    Some(Location::new(node_of(volume)?, volume.annotations.get(LINK).or(volume.path.as_ref())?))
-}
-
-fn generation(volume: &Volume) -> Option<Generation> {
-    Generation::of(&volume.annotations, volume.path.as_ref()?)
+    node_of(volume).map(|_| volume.placement().location())
 }
 
 /// The higher generation that a volume's own directory has, if it has moved away and back since a restored snapshot.
 fn generation_on_disk(binder: &Binder, volume: &Volume) -> Option<u64> {
-    let stored = generation(volume)?;
+    let stored = volume.generation()?;
     let recorded =
         binder.nodes.get(stored.node.as_str())?.local_path.inventory.generations.get(volume.name())?;
     (recorded.number > stored.number && recorded.location() == stored.location()).then_some(recorded.number)
@@ -180,11 +176,11 @@ fn generation_requests(
     let unrecorded = volumes.values().filter(|volume| {
         let recorded = state.inventory.generations.get(volume.name()).map_or(0, |it| it.number);
         (node_of(volume) == Some(node.name()) || has_copy(node, volume.name()))
-            && generation(volume).is_some_and(|stored| stored.number > recorded)
+            && volume.generation().is_some_and(|stored| stored.number > recorded)
     });
     let all = unrecorded.take(MAX_REQUESTS).chain(deletions.keys().filter_map(|name| volumes.get(*name)));
     let desired: BTreeMap<&str, String> =
-        all.filter_map(|it| Some((it.name(), generation(it)?.to_string()))).collect();
+        all.filter_map(|it| Some((it.name(), it.generation()?.to_string()))).collect();
     let names = state.generations.keys().map(String::as_str).chain(desired.keys().copied());
     let changed = names.filter(|name| state.generations.get(*name) != desired.get(name));
     changed.map(|name| (format!("{GENERATION_PREFIX}{name}"), json!(desired.get(name)))).collect()
