@@ -5,13 +5,14 @@
 //! 3. The writers are frozen while the mirror is updated once more. Only the local disk takes part.
 //! 4. restic reads the mirror, and takes the content of the placeholders from the partial snapshot.
 //!
-//! A single directory in which nothing changes needs neither mirror nor freeze.
+//! A directory that has not changed since its last partial snapshot skips the first step. If nothing changes in any of the
+//! directories, restic reads them in place of mirrors, and nothing is frozen. So an unchanged claim costs one run of restic.
 //!
 //! This needs no snapshots of the file system, and only the stock restic writes the repository. The last step reads
-//! nothing of the live directory, so it succeeds however busy the application is. The freeze examines the metadata of
-//! every file and compares each busy file as a whole, so it grows with the number of files and with the size of the
-//! busy ones.
+//! nothing of the live directory, so it succeeds however busy the application is. The freeze examines only the files
+//! that have changed since the mirror's last update, but compares each as a whole, so it grows with their size.
 
+mod parents;
 mod partial;
 
 use std::io::{self, ErrorKind};
@@ -25,6 +26,7 @@ use litek8s_volume::changes::{Tree, Writers};
 use litek8s_volume::mirror::Mirror;
 
 use crate::restic::Restic;
+pub use parents::Parents;
 use partial::Partial;
 
 /// The mirror is updated ahead of the freeze until that is this fast, or gets no faster.
@@ -89,8 +91,19 @@ impl Source {
 
 impl Restic {
     /// Writes a complete snapshot of each source, all of one moment. It needs root.
-    pub fn back_up(&self, sources: &[Source], workload: &dyn Workload) -> Result<Vec<Saved>, Failure> {
-        let result = match self.attempt(sources, workload) {
+    pub fn back_up(
+        &self,
+        sources: &[Source],
+        parents: &Parents,
+        workload: &dyn Workload,
+    ) -> Result<Vec<Saved>, Failure> {
+        let has_parent = sources.iter().any(|source| parents.contains(&source.directory));
+        let result = match self.attempt(sources, parents, workload) {
+            // The parent has been deleted, or is on another of the disks that take turns.
+            Err(failure) if has_parent && failure.reason == Reason::Failed => {
+                sources.iter().for_each(|source| parents.remove(&source.directory));
+                return self.unlock().and_then(|()| self.back_up(sources, parents, workload));
+            }
             // Much can change during a first upload of hours. All that is in the repository now, so the second is short.
             Err(failure)
                 if matches!(
@@ -100,21 +113,30 @@ impl Restic {
             {
                 self.check_cancelled()?;
                 tracing::warn!(%failure, retry = true, "failed to back up a volume, retrying once");
-                self.unlock().and_then(|()| self.attempt(sources, workload))
+                self.unlock().and_then(|()| self.attempt(sources, parents, workload))
             }
             result => result,
         };
         result.or_else(|failure| self.check_cancelled().and(Err(failure)))
     }
 
-    fn attempt(&self, sources: &[Source], workload: &dyn Workload) -> Result<Vec<Saved>, Failure> {
+    fn attempt(
+        &self,
+        sources: &[Source],
+        parents: &Parents,
+        workload: &dyn Workload,
+    ) -> Result<Vec<Saved>, Failure> {
         workload.confirm()?;
-        let partials = sources.iter().map(|source| Partial::upload(self, source, workload));
+        let partials = sources.iter().map(|source| Partial::new(self, source, parents, workload));
         let partials = partials.collect::<Result<Vec<_>, _>>()?;
-        if let [only] = partials.as_slice()
-            && let Some(saved) = only.complete_if_unchanged()?
-        {
-            return Ok(vec![saved]);
+        if partials.iter().all(Partial::is_current) {
+            let moment = Timestamp::now();
+            let saved =
+                partials.iter().map_while(|partial| partial.complete_if_unchanged(moment).transpose());
+            let saved = saved.collect::<Result<Vec<_>, _>>()?;
+            if saved.len() == partials.len() {
+                return Ok(saved);
+            }
         }
         workload.report(Progress::new(Phase::Staging, 0, 0));
         let mut mirrors = partials.iter().map(Partial::mirror).collect::<Result<Vec<_>, _>>()?;

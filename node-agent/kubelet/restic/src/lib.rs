@@ -15,6 +15,6 @@ mod restore;
 mod upload;
 
 pub use command::Command;
-pub use consistent::{Source, WhileFrozen, Workload};
+pub use consistent::{Parents, Source, WhileFrozen, Workload};
 pub use restic::Restic;
 pub use restore::Selection;

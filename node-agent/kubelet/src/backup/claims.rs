@@ -2,15 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use litek8s_protocol::backup::{Backup, Claim, Failure, Progress, Reason, Saved};
-use litek8s_restic::{Restic, Source, WhileFrozen, Workload};
+use litek8s_restic::{Parents, Restic, Source, WhileFrozen, Workload};
 use tokio::runtime;
 
 use super::{Handle, disks, files};
 use crate::freeze::{self, FreezeError};
 use crate::host::Host;
+
+/// For the agent's lifetime, like the digests in it.
+static PARENTS: LazyLock<Parents> = LazyLock::new(Parents::default);
 
 pub(super) struct Claims<'a> {
     pub(super) host: &'a Host,
@@ -23,7 +27,7 @@ impl Claims<'_> {
     /// `folder` is the repository's, if this node has it.
     pub(super) fn back_up(&self, restic: &Restic, folder: Option<&Path>) -> Result<Vec<Saved>, Failure> {
         let sources = self.request.claims.iter().map(|claim| self.source(claim, folder));
-        let mut all = restic.back_up(&sources.collect::<Result<Vec<_>, _>>()?, self)?;
+        let mut all = restic.back_up(&sources.collect::<Result<Vec<_>, _>>()?, &PARENTS, self)?;
         for (saved, claim) in all.iter_mut().zip(&self.request.claims) {
             saved.on_same_disk =
                 folder.is_some_and(|folder| disks::share_a_disk(folder, Path::new(&claim.path)));

@@ -13,7 +13,7 @@ use litek8s_protocol::backup::{Failure, Phase, Progress, Reason, Saved};
 use litek8s_volume::changes::{self, Baseline, Entry, Writers};
 use litek8s_volume::mirror::Mirror;
 
-use super::{Source, Workload};
+use super::{Parents, Source, Workload};
 use crate::restic::Restic;
 use crate::upload::{Event, Upload};
 
@@ -25,6 +25,7 @@ const MAX_EXCLUDED: usize = 100;
 pub(super) struct Partial<'a> {
     restic: &'a Restic,
     source: &'a Source,
+    parents: &'a Parents,
     workload: &'a dyn Workload,
     id: String,
     /// From before restic began. The snapshot has the true content of the files that have not changed since.
@@ -50,18 +51,24 @@ struct Survey {
 struct Digest(u64);
 
 impl<'a> Partial<'a> {
-    pub(super) fn upload(
+    /// Writes one, unless the repository has one of the directory as it is.
+    pub(super) fn new(
         restic: &'a Restic,
         source: &'a Source,
+        parents: &'a Parents,
         workload: &'a dyn Workload,
     ) -> Result<Self, Failure> {
         let (id, baseline, survey, unreadable) = Default::default();
-        let mut this = Self { restic, source, workload, id, baseline, survey, unreadable };
+        let mut this = Self { restic, source, parents, workload, id, baseline, survey, unreadable };
         let mut has_large_file = false;
         (this.survey, this.baseline) = this.scan(&mut |entry| {
             has_large_file |= entry.stat.st_size >= LARGE_FILE;
             Ok(())
         })?;
+        if let Some(id) = parents.take(&source.directory, this.baseline.digest()) {
+            (this.id, this.survey.has_changed) = (id, false);
+            return Ok(this);
+        }
         let total = this.survey.length;
         let progress = &|done| workload.report(Progress::new(Phase::Uploading, done, total.max(done)));
         progress(0);
@@ -112,20 +119,25 @@ impl<'a> Partial<'a> {
         Ok(survey)
     }
 
+    /// Whether nothing had changed in the directory when it was last examined.
+    pub(super) fn is_current(&self) -> bool {
+        !self.survey.has_changed
+    }
+
     /// Has restic read the directory itself again. `None` if anything in it has changed by the time that restic is through.
-    pub(super) fn complete_if_unchanged(&self) -> Result<Option<Saved>, Failure> {
-        if self.survey.has_changed {
-            return Ok(None);
-        }
-        let mut is_spoilt = false;
-        let result = self.complete(&self.source.directory, &[], Timestamp::now(), &mut |event| {
+    pub(super) fn complete_if_unchanged(&self, moment: Timestamp) -> Result<Option<Saved>, Failure> {
+        let (mut is_spoilt, mut lacks_file) = (false, false);
+        let result = self.complete(&self.source.directory, &[], moment, &mut |event| {
             is_spoilt = match event {
-                Event::File { .. } => return Ok(()),
+                Event::File { was_read, .. } => {
+                    lacks_file |= was_read;
+                    return Ok(());
+                }
                 Event::Unreadable(_) => true,
                 Event::AllRead => {
-                    // A file that vanishes during the scan is not shown as changed.
-                    let (survey, _) = self.scan(&mut |_| Ok(()))?;
-                    survey.has_changed || survey.inodes != self.survey.inodes
+                    let check = &mut |_: &Entry<'_>| self.restic.check_cancelled().map_err(io::Error::other);
+                    let is_unchanged = self.source.tree()?.is_unchanged(self.baseline.digest(), check);
+                    !is_unchanged.map_err(|error| self.source.failure(error))?
                 }
             };
             if is_spoilt {
@@ -134,6 +146,10 @@ impl<'a> Partial<'a> {
                 self.workload.confirm()
             }
         });
+        if lacks_file {
+            // With this parent, every backup would read that file again.
+            self.parents.remove(&self.source.directory);
+        }
         if is_spoilt { self.restic.unlock().map(|()| None) } else { result.map(Some) }
     }
 
@@ -182,6 +198,9 @@ impl<'a> Partial<'a> {
         let options = &[&["--parent", &self.id], options].concat();
         let id = Upload { directory, path: &claim_path(&tags.claim), tags: &tags, options, progress }
             .run(self.restic, on_event)?;
+        if self.is_current() {
+            self.parents.insert(&self.source.directory, self.baseline.digest(), self.id.clone());
+        }
         let mut saved = Saved::new(tags.claim, id, Time(moment), *bytes);
         saved.has_exclusions = !tags.excluded.is_empty();
         Ok(saved)

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use litek8s_protocol::backup::repository::PASSWORD;
 use litek8s_protocol::backup::{Failure, Progress, Repository, Saved, Tags};
-use litek8s_restic::{Restic, Source, WhileFrozen, Workload};
+use litek8s_restic::{Parents, Restic, Source, WhileFrozen, Workload};
 use litek8s_volume::changes::CLOCK_TICK;
 
 /// Prints all that a restore must keep of the current directory.
@@ -25,6 +25,7 @@ const DESCRIBE: &str =
 struct Fixture {
     directory: tempfile::TempDir,
     restic: Restic,
+    parents: Parents,
     excluded: Vec<String>,
 }
 
@@ -67,7 +68,7 @@ impl Fixture {
     fn new(setup: &str) -> Self {
         let directory = tempfile::tempdir_in("/var/tmp").unwrap();
         let restic = restic(directory.path().join("repository").to_str().unwrap(), "hunter2");
-        let fixture = Self { restic, directory, excluded: Vec::new() };
+        let fixture = Self { restic, directory, parents: Parents::default(), excluded: Vec::new() };
         std::fs::create_dir(fixture.path("volume")).unwrap();
         fixture.shell(setup);
         fixture.restic.init().unwrap();
@@ -104,7 +105,11 @@ impl Fixture {
         let (mut tags, scratch) = (Tags::default(), self.path("disk/scratch"));
         (tags.claim, tags.excluded) = ("shop/data".to_owned(), self.excluded.clone());
         let script = Script { hook: RefCell::new(hook), freeze_timeout };
-        let result = self.restic.back_up(&[Source::new(self.path("volume"), scratch.clone(), tags)], &script);
+        let result = self.restic.back_up(
+            &[Source::new(self.path("volume"), scratch.clone(), tags)],
+            &self.parents,
+            &script,
+        );
         assert!(!scratch.exists());
         result.map(|mut saved| saved.remove(0))
     }

@@ -44,6 +44,37 @@ fn a_quiet_volume_is_not_frozen_and_restic_waits_for_the_verdict() {
 }
 
 #[test]
+fn an_unchanged_volume_takes_one_run_unless_its_parent_is_gone() {
+    let fixture = Fixture::new("mkdir a; echo 0 > a/file; touch empty; ln -s a link; sleep 0.2");
+    let uploads = || {
+        let mut uploads = 0;
+        fixture.back_up(&mut |step| uploads += usize::from(step == "Uploading")).unwrap();
+        uploads
+    };
+    assert_eq!([uploads(), uploads(), uploads()], [1, 0, 0]);
+    let snapshots = fixture.restic.snapshots().unwrap();
+    assert_eq!(Vec::from_iter(snapshots.iter().map(|it| it.tags.complete)), [false, true, true, true]);
+    fixture.restic.forget(std::slice::from_ref(&snapshots[0].id)).unwrap();
+    assert_eq!(uploads(), 1);
+    fixture.shell("touch -r a/file ../time; echo 1 > a/file; touch -r ../time a/file; sleep 0.2");
+    assert_eq!(uploads(), 1);
+    assert_eq!(fixture.restored(), fixture.shell(DESCRIBE));
+}
+
+#[test]
+fn a_change_during_the_only_run_leads_to_a_freeze() {
+    let (fixture, mut moment) = (Fixture::new("echo 0 | tee file cold; sleep 0.2"), String::new());
+    fixture.back_up(&mut |_| {}).unwrap();
+    let saved = fixture.back_up(&mut |step| match step {
+        "Finishing" => drop(fixture.shell("echo 1 >> file")),
+        "Frozen" => moment = fixture.shell(DESCRIBE),
+        _ => assert_ne!(step, "Uploading"),
+    });
+    saved.unwrap();
+    assert_eq!((fixture.complete_snapshots(), fixture.restored()), (2, moment));
+}
+
+#[test]
 fn excluded_paths_are_neither_stored_nor_a_reason_to_freeze() {
     let mut fixture = Fixture::new(
         "mkdir -p cache a/cache a/b/logs; touch cache/x a/cache/x a/b/logs/x a/x.tmp x.tmp; head -c 1M /dev/urandom > busy",
