@@ -52,7 +52,7 @@ kubectl rollout status deployment/web --timeout="${patience}s" >/dev/null ||
 # Only now: the node of the first ready pod would get all addresses, and keep them until they are rebalanced.
 kubectl apply -f docs/samples/1-vipconfig.yaml -f docs/samples/2-vipnetwork.yaml
 
-wanted=$(kubectl get service web -o 'jsonpath={.spec.externalIPs[*]}')
+wanted=$(kubectl get service web -o 'jsonpath={.metadata.annotations.netwrangler\.dev/addresses}' | tr , ' ')
 placed() { [ "$(kubectl get vipaddresses -A --no-headers | wc -l)" -ge "$(wc -w <<<"$wanted")" ]; }
 say "waiting until every virtual IP is placed and in place"
 await "$(wc -w <<<"$wanted") VipAddresses" placed

@@ -1,4 +1,4 @@
-# The Service from ../3-service.yaml, backed by nginx on each of three nodes. Apply this file instead of that one.
+# nginx on each of three nodes, behind four virtual IPs from the pool of ../2-vipnetwork.yaml. It replaces ../3-service.yaml.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -52,18 +52,16 @@ apiVersion: v1
 kind: Service
 metadata:
   name: web
-  labels:
-    netwrangler.dev/ingress: enabled
+  annotations:
+    # Without this annotation, the Service gets one free address from the pool.
+    netwrangler.dev/addresses: 203.0.113.10,203.0.113.11,203.0.113.12,203.0.113.13
 spec:
+  type: LoadBalancer
+  loadBalancerClass: netwrangler.dev/vip
   # Virtual IPs are placed on nodes that have a ready pod, and move away when that pod is no longer ready.
   selector: {app: web}
   # The pod on the node that holds a virtual IP answers its requests, and sees the client's source IP.
   externalTrafficPolicy: Local
-  externalIPs:
-    - 203.0.113.10
-    - 203.0.113.11
-    - 203.0.113.12
-    - 203.0.113.13
   ports:
     - port: 80
       protocol: TCP
