@@ -43,7 +43,7 @@ test-upstream: ## Compare with kube-apiserver (only KIND=Service) and a kubelet,
 # The latest release, 0.4.0.
 RELEASE := 476077c0
 # Each part has a rule long-PART and a description ABOUT_PART below.
-LONG_PARTS := test variants faults load doc readme chart tutorial recipes ports argo-cd sim sim-mesh sim-vips nemesis upgrade soak vm install hosts windows macos
+LONG_PARTS := test variants faults load doc readme readme-upgraded chart tutorial recipes ports argo-cd sim sim-mesh sim-vips nemesis upgrade soak vm install hosts windows macos
 LONG_PARTS += one-line publish
 LONG_PARTS += containers
 LONG_PARTS += dev-docker dev-podman dev-vm
@@ -62,6 +62,7 @@ ABOUT_faults := Applications under seeded faults; LITEK8S_FAULTS_MINUTES shorten
 ABOUT_load := An hour of full load, which must move no VIP or pod
 ABOUT_doc := All examples in doc comments
 ABOUT_readme := The README's commands
+ABOUT_readme-upgraded := The README's examples, on a cluster that was upgraded from the latest release
 ABOUT_chart := All scenarios of the chart, on upstream Kubernetes
 ABOUT_tutorial := The tutorial, through pauses, silences and slow lines
 ABOUT_recipes := The commands and manifests of docs/recipes
@@ -122,6 +123,12 @@ long-doc:
 long-readme:
 	@scripts/tools.sh test
 	@python3 compat/test_readme.py
+long-readme-upgraded:
+	@scripts/tools.sh test
+	@scripts/tools.sh tutorial
+	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
+	@release=$$(scripts/release-binary.sh $(RELEASE)); \
+		python3 compat/test_readme_upgraded.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}" "$$release"
 long-chart:
 	@scripts/upstream.sh chart --long
 long-tutorial:

@@ -4,6 +4,7 @@ test_tutorial.py runs those that install, from docs/tutorial.md. Here they only 
 So do those for a laptop, which test_dev_engines.py runs from docs/install/dev-clusters.md.
 The scenario `readme` of upstream/chart.py runs the `bash` blocks with `helm install`, and test_tutorial.py
 runs them for their VIPs and gateway. Here they are run for their application and their relay.
+test_readme_upgraded.py runs them after an upgrade from the latest release.
 """
 
 import os

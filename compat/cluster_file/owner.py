@@ -95,6 +95,14 @@ class Owner:
         self.version, self.file["release"] = self._releases.version(name), name
         (self.fleet.directory / name).symlink_to(self._releases.directory / name)
 
+    def use_command(self, releases: Releases) -> None:
+        """Replaces the laptop's command and the directory `dist` by those of another binary."""
+        self._releases, self.fleet.binary = releases, releases.binary
+        for name in ("bin/litek8s", "dist"):
+            (self.fleet.directory / name).unlink()
+        (self.fleet.directory / "bin/litek8s").symlink_to(releases.binary)
+        self.use_release("dist")
+
     def add(self, name: str, address: str, role: str, **fields: Json) -> None:
         """Boots a new machine, and lists it."""
         self.fleet.add({name: address})
