@@ -6,7 +6,7 @@ mod desired;
 mod part;
 mod register;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +47,8 @@ pub struct NodeStatusWriter {
     is_registered: watch::Sender<bool>,
     /// When a heartbeat last renewed the Node's Lease.
     heartbeat: watch::Sender<Option<Instant>>,
+    /// The nodes that the agent's Lease last named as being on a LAN of this one.
+    lan_peers: watch::Sender<BTreeSet<String>>,
 }
 
 /// What the components have set.
@@ -122,6 +124,16 @@ impl NodeStatusWriter {
     /// Reports that a heartbeat has renewed the Node's Lease.
     pub fn record_heartbeat(&self) {
         self.heartbeat.send_replace(Some(Instant::now()));
+    }
+
+    /// Reports which nodes are on a LAN of this one.
+    pub fn record_lan_peers(&self, nodes: BTreeSet<String>) {
+        self.lan_peers.send_replace(nodes);
+    }
+
+    /// Whether that node is known to be on a LAN of this one.
+    pub fn shares_a_lan(&self, node: &str) -> bool {
+        self.lan_peers.borrow().contains(node)
     }
 
     /// Keeps the Node and the Lease up to date; never returns. `watched` is needed only with a `registration`.

@@ -67,6 +67,9 @@ impl Renewer {
 
     /// Takes the result of the latest renewal. Returns whether the Node exists.
     pub(super) fn record(&mut self, report: AgentReport, renewed: Renewed) -> bool {
+        if let Some((status, peers)) = self.node_status.as_ref().zip(report.peers.on_lan.as_ref()) {
+            status.record_lan_peers(peers.clone());
+        }
         let digest = match renewed {
             Renewed::Heartbeat { digest, node_lease } => {
                 self.pause = 0;
