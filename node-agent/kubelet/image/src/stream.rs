@@ -2,18 +2,18 @@
 
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use flate2::bufread::MultiGzDecoder;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::digest::Hasher;
 use crate::error::{StoreError, excerpt};
 
 pub(crate) const BUFFER: usize = 128 << 10;
+/// The memory that a layer can make its decoder take.
+const MAX_ZSTD_WINDOW: usize = 128 << 20;
 
 /// A failure to read an archive or a layer.
 pub(crate) fn unreadable(error: io::Error) -> StoreError {
@@ -67,37 +67,12 @@ pub(crate) fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<Box<dyn Re
     Ok(match compression {
         Compression::None => Box::new(input),
         Compression::Gzip => Box::new(MultiGzDecoder::new(input)),
-        Compression::Zstd => Box::new(Zstd { input, decoder: FrameDecoder::new() }),
-    })
-}
-
-/// Decodes all frames of a stream, where ruzstd's own reader ends after the first. The window is at most 128 MiB.
-struct Zstd<R> {
-    input: R,
-    decoder: FrameDecoder,
-}
-
-impl<R: BufRead> Read for Zstd<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.decoder.can_collect() == 0 {
-            if !self.decoder.is_finished() {
-                let one_block = BlockDecodingStrategy::UptoBlocks(1);
-                self.decoder.decode_blocks(&mut self.input, one_block).map_err(io::Error::other)?;
-            } else if self.input.fill_buf()?.is_empty() {
-                return Ok(0);
-            } else {
-                match self.decoder.reset(&mut self.input) {
-                    Ok(()) => {}
-                    Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                        length,
-                        ..
-                    })) => drop(io::copy(&mut self.input.by_ref().take(length.into()), &mut io::sink())?),
-                    Err(error) => return Err(io::Error::other(error)),
-                }
-            }
+        Compression::Zstd => {
+            let mut decoder = zstd::Decoder::with_buffer(input)?;
+            decoder.window_log_max(MAX_ZSTD_WINDOW.ilog2())?;
+            Box::new(decoder)
         }
-        self.decoder.read(buffer)
-    }
+    })
 }
 
 /// Hashes what passes through.
