@@ -7,19 +7,12 @@ mod channels;
 mod format;
 #[path = "../../../apiserver/src/streams/spdy/headers.rs"]
 mod headers;
-#[path = "../../../node-agent/kubelet/volume/src/archive/mirror/record.rs"]
-mod mirror;
+#[path = "../../../node-agent/kubelet/volume/src/replica/record.rs"]
+mod replica;
 #[path = "../../../apiserver/src/streams/spdy/frame.rs"]
 mod spdy;
 
 use crate as archive;
-
-/// The volume's crate has it beside code that reads the file system.
-impl format::Metadata {
-    fn kind(&self) -> rustix::fs::FileType {
-        rustix::fs::FileType::from_raw_mode(self.mode)
-    }
-}
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| match input {
     [0, stream @ ..] => {
@@ -37,8 +30,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| match input {
         while reader.record().is_ok() {}
     }
     [3, stream @ ..] => {
-        let mut input = mirror::Input::new(stream);
-        while input.take().is_ok() {}
+        let mut stream = stream;
+        while replica::Record::read(&mut stream).is_ok() {}
     }
     [4, message @ ..] => litek8s_raft::fuzzing::decode(message),
     _ => {}

@@ -5,7 +5,7 @@ use http::StatusCode;
 use litek8s_client::Change;
 use litek8s_podspec::claim_name;
 use litek8s_protocol::peer::{Grant, Purpose};
-use litek8s_volume::archive::mirror;
+use litek8s_volume::replica;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -56,6 +56,13 @@ pub(super) fn writer(host: &Host, claim: &str) -> Option<String> {
     })
 }
 
+impl Host {
+    /// Whether data for that node is worth compressing. Without knowledge of the LAN, it is.
+    pub(crate) fn is_at_other_site(&self, node: &str) -> bool {
+        !self.client.node_status().shares_a_lan(node)
+    }
+}
+
 impl Backend for Host {
     fn membership(&self, node: &str) -> Membership {
         // Other components watch the Nodes, so the list is at hand.
@@ -68,8 +75,9 @@ impl Backend for Host {
         }
     }
 
-    fn send_volume(&self, path: &str, claim: &str, link: &Link) {
-        let error = mirror::serve(path.as_ref(), &self.state_dir, &|| writer(self, claim), (link, link));
+    fn send_volume(&self, path: &str, claim: &str, target: &str, link: &Link) {
+        let (compress, writer) = (self.is_at_other_site(target), || writer(self, claim));
+        let error = replica::serve(path.as_ref(), &self.state_dir, compress, &writer, (link, link));
         // The target reports a failure, and ends a finished copy by disconnecting too.
         tracing::debug!(claim, %error, "stopped sending a volume");
     }

@@ -18,8 +18,8 @@ use tokio_rustls::TlsStream;
 
 use super::dial;
 
-/// That of [`litek8s_volume::archive::mirror`].
-pub(super) const PROTOCOL: &str = "litek8s-volume/1";
+/// That of [`litek8s_volume::replica`]. An agent of 0.4.0 has another, and the command then copies the volume itself.
+pub(super) const PROTOCOL: &str = "litek8s-volume/2";
 /// How long each end may be silent. Both write every second, but for a target that syncs or erases its trash.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);
 const TARGET_TIMEOUT: Duration = Duration::from_secs(1800);

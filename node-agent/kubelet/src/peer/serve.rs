@@ -44,7 +44,7 @@ pub(crate) trait Backend: Send + Sync {
     fn membership(&self, node: &str) -> Membership;
 
     /// Is the source of a move until `link` ends. Blocks.
-    fn send_volume(&self, path: &str, claim: &str, link: &Link);
+    fn send_volume(&self, path: &str, claim: &str, target: &str, link: &Link);
 }
 
 impl Peers {
@@ -101,7 +101,7 @@ impl Peers {
         {
             let (connection, backend) = (connection.clone(), backend.clone());
             Ok(upgrade(request, move |link| {
-                backend.send_volume(&path, &claim, &link);
+                backend.send_volume(&path, &claim, &ticket.grant.holder, &link);
                 drop(connection);
             }))
         } else {

@@ -29,7 +29,7 @@ impl Backend for Echo {
         }
     }
 
-    fn send_volume(&self, path: &str, _: &str, mut link: &Link) {
+    fn send_volume(&self, path: &str, _: &str, _: &str, mut link: &Link) {
         link.write_all(path.as_bytes()).and_then(|()| link.flush()).unwrap();
         self.is_moving.store(true, Ordering::Relaxed);
         while path == "/endless" && link.write_all(b".").and_then(|()| link.flush()).is_ok() {

@@ -5,12 +5,11 @@
 //! root, and no depth is too great. Memory does not grow with the data: only with the subdirectories that wait for
 //! the walk, and the hard links whose other names are still to come.
 
-mod format;
+pub(crate) mod format;
 mod metadata;
-pub mod mirror;
 mod pack;
-mod survey;
-mod unpack;
+pub(crate) mod survey;
+pub(crate) mod unpack;
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -30,7 +29,7 @@ pub struct Counters {
     pub copied: AtomicU64,
     /// Read back.
     pub verified: AtomicU64,
-    /// What has arrived in all passes of a [`mirror`], whose `copied` includes what a pass has found unchanged.
+    /// What has arrived in all passes of a [replica](crate::replica), whose `copied` includes what a pass has found unchanged.
     pub received: AtomicU64,
 }
 
@@ -99,7 +98,7 @@ fn sync_and_read(disk: &File, root: &Path, counters: &Counters) -> io::Result<Ve
     while_syncing(disk, || pack::run(root, &mut Writer::new(&mut io::sink())?, &counters.verified))
 }
 
-fn while_syncing<T>(disk: &File, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn while_syncing<T>(disk: &File, read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     std::thread::scope(|scope| {
         let sync = std::thread::Builder::new().spawn_scoped(scope, || rustix::fs::syncfs(disk))?;
         let found = read();
@@ -108,9 +107,9 @@ fn while_syncing<T>(disk: &File, read: impl FnOnce() -> io::Result<T>) -> io::Re
     })
 }
 
-fn check(sent: &[u8], found: &[u8]) -> io::Result<()> {
+pub(crate) fn check(sent: &[u8], found: &[u8]) -> io::Result<()> {
     if sent == found { Ok(()) } else { Err(io::Error::other("the copy differs from its source")) }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -20,6 +20,7 @@ pub mod mount;
 pub mod mount_table;
 pub mod quota;
 pub mod remove;
+pub mod replica;
 pub mod sub_path;
 pub mod tree;
 pub mod usage;

@@ -23,6 +23,7 @@ use crate::changes::{
 use crate::directory;
 use crate::remove::{self, Mounts};
 use crate::walk::{is_directory, open_directory, proc_path};
+pub(crate) use content::check_room;
 
 const TREE: &str = "tree";
 /// Has each file with several names, by its device and inode in the source.

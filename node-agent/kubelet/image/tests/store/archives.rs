@@ -107,8 +107,7 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 /// In two frames among skippable ones, as `zstd:chunked` has it.
 pub(crate) fn zstd(bytes: &[u8]) -> Vec<u8> {
-    let frame =
-        |part: &[u8]| zstd::bulk::compress(part, 1).unwrap();
+    let frame = |part: &[u8]| zstd::bulk::compress(part, 1).unwrap();
     let skippable = b"\x50\x2a\x4d\x18\x03\0\0\0abc".to_vec();
     let (first, second) = bytes.split_at(bytes.len() / 2);
     [skippable.clone(), frame(first), skippable.clone(), frame(second), skippable].concat()

@@ -14,7 +14,7 @@ const VERSION: u32 = 1;
 /// The most content after one record.
 pub(super) const MAX_DATA: usize = 256 << 10;
 /// The largest record, which has all extended attributes of a file.
-pub(super) const MAX_RECORD: u32 = 16 << 20;
+const MAX_RECORD: u32 = 16 << 20;
 /// How often a sender writes while it has nothing to send.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -53,13 +53,13 @@ pub(super) enum Record {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Size {
+pub(crate) struct Size {
     #[prost(uint64, tag = "1")]
-    pub(super) allocated: u64,
+    pub(crate) allocated: u64,
     #[prost(uint64, tag = "2")]
-    pub(super) inodes: u64,
+    pub(crate) inodes: u64,
     #[prost(uint64, tag = "3")]
-    pub(super) content: u64,
+    pub(crate) content: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -75,11 +75,11 @@ pub(super) struct Name {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     #[prost(uint64, tag = "1")]
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     #[prost(uint64, tag = "2")]
-    pub(super) length: u64,
+    pub(crate) length: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -88,20 +88,20 @@ pub(crate) struct Metadata {
     #[prost(uint32, tag = "1")]
     pub(crate) mode: u32,
     #[prost(uint32, tag = "2")]
-    pub(super) uid: u32,
+    pub(crate) uid: u32,
     #[prost(uint32, tag = "3")]
-    pub(super) gid: u32,
+    pub(crate) gid: u32,
     #[prost(int64, tag = "4")]
-    pub(super) mtime: i64,
+    pub(crate) mtime: i64,
     #[prost(int32, tag = "5")]
-    pub(super) mtime_nsec: i32,
+    pub(crate) mtime_nsec: i32,
     #[prost(int64, tag = "6")]
-    pub(super) atime: i64,
+    pub(crate) atime: i64,
     #[prost(int32, tag = "7")]
-    pub(super) atime_nsec: i32,
+    pub(crate) atime_nsec: i32,
     /// Of a regular file.
     #[prost(uint64, tag = "8")]
-    pub(super) size: u64,
+    pub(crate) size: u64,
     #[prost(uint64, tag = "9")]
     pub(crate) device: u64,
     /// Of a symbolic link.
@@ -109,18 +109,18 @@ pub(crate) struct Metadata {
     pub(crate) target: Vec<u8>,
     /// Sorted by name.
     #[prost(message, repeated, tag = "11")]
-    pub(super) attributes: Vec<Attribute>,
+    pub(crate) attributes: Vec<Attribute>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Attribute {
+pub(crate) struct Attribute {
     #[prost(bytes = "vec", tag = "1")]
     pub(super) name: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     pub(super) value: Vec<u8>,
 }
 
-pub(super) fn invalid() -> io::Error {
+pub(crate) fn invalid() -> io::Error {
     io::Error::new(ErrorKind::InvalidData, "the archive is invalid")
 }
 

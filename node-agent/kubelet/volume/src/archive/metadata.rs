@@ -46,7 +46,7 @@ impl Metadata {
         })
     }
 
-    pub(super) fn kind(&self) -> FileType {
+    pub(crate) fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.mode)
     }
 
@@ -56,7 +56,7 @@ impl Metadata {
     }
 
     /// Without what differs in a faithful copy: reading changes the access time, and file systems round times.
-    pub(super) fn comparable(&self) -> Self {
+    pub(crate) fn comparable(&self) -> Self {
         Self { mtime_nsec: 0, atime: 0, atime_nsec: 0, ..self.clone() }
     }
 

@@ -13,13 +13,13 @@ use crate::usage::BLOCK;
 use crate::walk::{Entry, Visitor, is_directory, open_directory, walk};
 
 #[derive(Default)]
-pub(super) struct Survey {
-    pub(super) size: Size,
+pub(crate) struct Survey {
+    pub(crate) size: Size,
     /// Of the change times, which every write advances and no program can set.
     fingerprint: u64,
 }
 
-pub(super) fn run(root: &Path, keep_alive: &mut dyn FnMut() -> io::Result<()>) -> io::Result<Survey> {
+pub(crate) fn run(root: &Path, keep_alive: &mut dyn FnMut() -> io::Result<()>) -> io::Result<Survey> {
     let root = open_directory(root)?;
     let mut surveyor = Surveyor { survey: Survey::default(), keep_alive };
     surveyor.survey.add(&fstat(&root)?);
@@ -43,7 +43,7 @@ impl Survey {
         )))
     }
 
-    pub(super) fn add(&mut self, stat: &Stat) {
+    fn add(&mut self, stat: &Stat) {
         let mut hasher = DefaultHasher::new();
         (stat.st_size, stat.st_ctime, stat.st_ctime_nsec).hash(&mut hasher);
         self.fingerprint = self.fingerprint.wrapping_add(hasher.finish());

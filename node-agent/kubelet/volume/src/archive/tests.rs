@@ -10,17 +10,17 @@ use super::format::{Metadata, Name};
 use super::*;
 
 /// `user::rwx,user:7:r--,group::r-x,mask::r-x,other::---`, as the kernel takes it.
-pub(super) const ACL: &[u8] =
+pub(crate) const ACL: &[u8] =
     b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x04\0\x07\0\0\0\x04\0\x05\0\xff\xff\xff\xff\
     \x10\0\x05\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
 
-pub(super) fn shell(directory: &Path, script: &str) -> String {
+pub(crate) fn shell(directory: &Path, script: &str) -> String {
     let output = Command::new("bash").args(["-ec", script]).current_dir(directory).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     output.stdout.escape_ascii().to_string()
 }
 
-pub(super) fn tree(script: &str) -> TempDir {
+pub(crate) fn tree(script: &str) -> TempDir {
     let root = tempdir().unwrap();
     shell(root.path(), script);
     root

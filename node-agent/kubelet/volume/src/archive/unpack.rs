@@ -109,7 +109,7 @@ impl Unpacker<'_, '_> {
 }
 
 /// Checks that a name is one component of a path.
-pub(super) fn component(name: &[u8]) -> io::Result<CString> {
+fn component(name: &[u8]) -> io::Result<CString> {
     if matches!(name, b"" | b"." | b"..") || name.contains(&b'/') {
         return Err(invalid());
     }
@@ -117,7 +117,7 @@ pub(super) fn component(name: &[u8]) -> io::Result<CString> {
 }
 
 /// Creates anything but a regular file or a directory.
-pub(super) fn special_file(parent: BorrowedFd<'_>, name: &CStr, metadata: &Metadata) -> io::Result<()> {
+pub(crate) fn special_file(parent: BorrowedFd<'_>, name: &CStr, metadata: &Metadata) -> io::Result<()> {
     match metadata.kind() {
         FileType::Symlink => Ok(fs::symlinkat(metadata.target.as_slice(), parent, name)?),
         kind @ (FileType::Fifo | FileType::Socket | FileType::CharacterDevice | FileType::BlockDevice) => {

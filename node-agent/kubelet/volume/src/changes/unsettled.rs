@@ -54,7 +54,7 @@ impl Unsettled {
     }
 
     /// Contains every file.
-    pub(super) fn everything() -> Self {
+    pub(crate) fn everything() -> Self {
         Self { processes: Arc::new(Processes::none()), observed: Timestamp::MIN, file_system: TMPFS_MAGIC }
     }
 

@@ -75,7 +75,7 @@ fn next_data(file: &File, offset: u64) -> io::Result<u64> {
     }
 }
 
-pub(super) fn check_room(file: BorrowedFd<'_>) -> io::Result<()> {
+pub(crate) fn check_room(file: BorrowedFd<'_>) -> io::Result<()> {
     let disk = fstatvfs(file)?;
     let reserve = (disk.f_blocks * disk.f_frsize / 100 * RESERVE_PERCENT).min(MAX_RESERVE);
     if disk.f_bavail * disk.f_frsize < reserve {

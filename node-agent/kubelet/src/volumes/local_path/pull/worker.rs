@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use litek8s_protocol::local_path::transfer::{Pull, Step};
-use litek8s_volume::archive::mirror::Target;
+use litek8s_volume::replica::Target;
 use litek8s_volume::usage::Usage;
 
 use super::{Failure, IDLE_TIMEOUT, Job};

@@ -1,23 +1,27 @@
-//! Both ends on a real file system. Owners and devices need root.
+//! Both ends of a move on a real file system. Owners and devices need root.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
+mod standby;
+mod trees;
+
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
 use tempfile::tempdir;
 
-use super::patch::Patch;
-use super::record::{Entry, Input, Output, Record};
+use super::link::Link;
+use super::patch::{Patch, remove_detached};
+use super::record::{Chunk, Data, Entry, Open, Places, Record};
 use super::*;
 use crate::archive::Counters;
 use crate::archive::format::Metadata;
 use crate::archive::tests::{ACL, shell, tree};
+pub(super) use trees::Random;
+use trees::{Mapping, change};
 
 /// Long enough for the times of a file to be relied on.
 const SETTLE: Duration = Duration::from_millis(120);
@@ -45,7 +49,7 @@ fn connected<T>(
 ) -> T {
     std::thread::scope(|scope| {
         let ((near, far), counters) = (UnixStream::pair().unwrap(), Counters::default());
-        scope.spawn(move || serve(source, &std::env::temp_dir(), &|| None, (&far, Line(&far, line))));
+        scope.spawn(move || serve(source, &std::env::temp_dir(), false, &|| None, (&far, Line(&far, line))));
         let mut target = Target::open(copy, &counters, (&near, &near)).unwrap();
         passes(&mut |is_last| {
             target.request(is_last).and_then(|_| target.write(&|| Ok(())))?;
@@ -101,27 +105,20 @@ fn every_kind_of_change_is_followed() {
 
 #[test]
 fn only_the_busy_block_of_a_mapped_file_is_sent_again() {
-    const WRITER: &str = "import mmap, os; m = mmap.mmap(os.open('db', os.O_RDWR), 0)
-for byte in iter(lambda: os.read(0, 1), b''): m[5 << 20] = byte[0]; os.write(1, byte)";
     let (source, copy) = (tree("head -c 8M /dev/urandom >db"), tempdir().unwrap());
-    let (both, mut command) = ([source.path(), copy.path()], Command::new("python3"));
-    command.args(["-c", WRITER]).current_dir(both[0]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut writer = command.spawn().unwrap();
-    let (mut input, mut output) = (writer.stdin.take().unwrap(), writer.stdout.take().unwrap());
-    let mut write = move |byte: u8| input.write_all(&[byte]).and_then(|()| output.read_exact(&mut [0]));
-    write(1).unwrap();
+    let (both, mut mapping) = ([source.path(), copy.path()], Mapping::new(&source.path().join("db")));
+    mapping.write(5 << 20, 1).unwrap();
     std::thread::sleep(SETTLE);
     // After the block was read, and before the target's sync cleans its page: this write changes no time.
     let mut sent = 0;
     let line = move |bytes: &mut [u8]| {
         sent += bytes.len();
-        if sent >> 20 == 6 { write(2) } else { Ok(()) }
+        if sent >> 20 == 6 { mapping.write(5 << 20, 2) } else { Ok(()) }
     };
     assert_eq!(
         connected(both, line, |pass| [false, true].map(|last| pass(last).unwrap())),
-        [8 << 20, 16 << 10]
+        [8 << 20, 8 << 10]
     );
-    writer.wait().unwrap();
     assert_equal(both);
 }
 
@@ -137,33 +134,16 @@ fn a_new_connection_continues_from_whatever_is_on_the_disk() {
     connected(both, cut, |pass| pass(false)).unwrap_err();
     // A power cut can keep size and time of a file without its content.
     shell(both[1], "touch -r d/aa stray; fallocate -p -l 16K d/aa; touch -r stray d/aa");
-    assert_eq!(connected(both, |_| Ok(()), |pass| pass(true)).unwrap(), (1 << 20) + (16 << 10));
+    // The packet that was cut held the end of a chunk.
+    assert_eq!(connected(both, |_| Ok(()), |pass| pass(true)).unwrap(), (1 << 20) + (256 << 10) + (16 << 10));
     assert_equal(both);
 }
 
 #[test]
 fn a_tree_that_changes_throughout_is_equal_once_it_rests() {
     let (source, copy, is_stopped) = (tempdir().unwrap(), tempdir().unwrap(), AtomicBool::new(false));
-    let (both, mut state) = ([source.path(), copy.path()], 1_u64);
-    let mut random = move |bound: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 33) % bound
-    };
-    let mut change = move || {
-        let mut path =
-            || (0..=random(3)).fold(both[0].to_owned(), |path, _| path.join(random(4).to_string()));
-        let (one, other) = (path(), path());
-        let open = || File::options().write(true).create(true).truncate(false).open(&one);
-        match random(12) {
-            0 => fs::remove_dir_all(&one),
-            1 | 2 => fs::remove_file(&one),
-            3 => fs::rename(&one, other),
-            4 | 5 => fs::hard_link(&one, other),
-            6 | 7 => fs::create_dir_all(&one),
-            8 => open()?.set_len(random(600_000)),
-            _ => open()?.write_all_at(&random(1 << 30).to_be_bytes().repeat(999), random(600_000)),
-        }
-    };
+    let (both, mut random) = ([source.path(), copy.path()], Random(1));
+    let mut change = move || change(both[0], &mut random);
     let passes = |pass: Pass<'_>| {
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -210,32 +190,94 @@ fn damage_and_a_write_during_the_last_pass_fail_it() {
 }
 
 #[test]
-fn no_change_reaches_outside_of_the_copy() {
-    let parent =
-        tree("mkdir copy outside; echo precious >outside/rows; cd copy; ln -s ../outside d; ln -s d/rows f");
-    let entry = |name: &str, mode, link: &str| {
-        let metadata = Metadata { mode, uid: 9, ..Metadata::default() };
-        Record::Entry(Entry { name: name.into(), metadata, link: link.into(), ..Entry::default() })
+fn a_copy_that_was_finished_is_only_compared() {
+    let (source, copy) =
+        (tree("mkdir d; seq 99999 >d/rows; ln d/rows same; cp d/rows twin"), tempdir().unwrap());
+    connected([source.path(), copy.path()], |_| Ok(()), |pass| pass(true)).unwrap();
+    let compare = || {
+        std::thread::scope(|scope| {
+            let ((near, far), counters, root) =
+                (UnixStream::pair().unwrap(), Counters::default(), source.path());
+            scope.spawn(move || serve(root, &std::env::temp_dir(), true, &|| None, (&far, &far)));
+            let mut target = Target::open(copy.path(), &counters, (&near, &near)).unwrap();
+            [false, true]
+                .into_iter()
+                .try_for_each(|is_last| target.request(is_last).and_then(|_| target.compare()))
+        })
     };
-    let describe = || shell(parent.path(), "find outside -printf '%p %C@ %M %U %s %n'");
+    compare().unwrap();
+    shell(source.path(), "rm same; cp -a d/rows same");
+    assert!(compare().unwrap_err().to_string().contains("differs"));
+    assert_eq!(shell(copy.path(), "stat -c %h same"), r"2\n");
+}
+
+#[test]
+fn text_is_compressed_and_noise_does_not_grow() {
+    let sent = |bytes: Vec<u8>| {
+        let (record, mut stream) = (Record::Chunk(Chunk { hashes: bytes, ..Chunk::default() }), Vec::new());
+        Link::new((io::empty(), &mut stream), true, None).send(&record).unwrap();
+        stream.push(7);
+        let mut rest = stream.as_slice();
+        assert!(Link::new((&mut rest, io::sink()), false, None).take().unwrap() == record);
+        assert_eq!(rest, [7], "what follows is left to the caller");
+        stream.len()
+    };
+    let mut noise = vec![0; 3 << 20];
+    aws_lc_rs::rand::fill(&mut noise).unwrap();
+    assert!(sent(noise.clone()) < noise.len() + 100);
+    assert!(sent([&noise[..1 << 19], &b"a row ".repeat(500_000)].concat()) < 1 << 20);
+    let bomb = zstd::bulk::compress(&vec![0; 1 << 20], 1).unwrap();
+    let packet = [&(u32::try_from(bomb.len()).unwrap() | 1 << 31).to_be_bytes(), &bomb[..]].concat();
+    for stream in [&packet[..], &[0x7f; 8]] {
+        let error = Link::new((stream, io::sink()), false, None).take().err().unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
+}
+
+#[test]
+fn no_change_reaches_outside_of_the_copy() {
+    let parent = tree(
+        "mkdir copy outside; echo precious >outside/rows; cd copy; ln -s ../outside d; ln -s d/rows f; : >own",
+    );
+    let root = parent.path().join("copy");
+    let entry = |place: &str, mode| Entry {
+        place: place.into(),
+        metadata: Metadata { mode, uid: 9, ..Metadata::default() },
+    };
+    let places = |from: &str, to: &str| Places { from: from.into(), to: to.into() };
+    let open = |place: &str| Record::Open(Open { place: place.into(), size: 1 });
+    let chunk =
+        |offset| Record::Chunk(Chunk { writes: vec![Data { offset, bytes: vec![1] }], ..Chunk::default() });
+    let describe = || shell(parent.path(), "find outside -printf '%p %C@ %M %U %s %n'; ls -I copy.detached");
     let before = describe();
-    for record in [
-        entry("f", 0o100_777, ""),
-        entry("f", 0o010_777, ""),
-        entry("d/rows", 0o100_777, ""),
-        entry("d", 0o040_777, ""),
-        entry("..", 0o040_777, ""),
-        entry("new", 0, "d/rows"),
-        entry("new", 0, "../outside/rows"),
-        Record::Remove("d/rows".into()),
-        Record::Remove("../outside".into()),
+    for records in [
+        vec![open("f")],
+        vec![open("d/rows")],
+        vec![open("../outside/rows")],
+        vec![chunk(0)],
+        vec![open("own"), chunk(1 << 40)],
+        vec![Record::Metadata(entry("f", 0o100_777))],
+        vec![Record::Metadata(entry("d", 0o040_777))],
+        vec![Record::Metadata(entry("..", 0o040_777))],
+        vec![Record::Create(entry("d/new", 0o100_777))],
+        vec![Record::Create(entry("../new", 0o040_777))],
+        vec![Record::Create(entry("f", 0o100_777)), open("f")],
+        vec![Record::Link(places("d/rows", "new"))],
+        vec![Record::Link(places("../outside/rows", "new"))],
+        vec![Record::Link(places("own", "d/new"))],
+        vec![Record::Detach(places("d/rows", "/1"))],
+        vec![Record::Detach(places("", "/1"))],
+        vec![Record::Detach(places("own", "/../new"))],
+        vec![Record::Detach(places("d", "/1")), Record::Link(places("/1/rows", "new"))],
     ] {
-        let mut stream = Vec::new();
-        for record in [entry("", 0o040_700, ""), record, Record::Close(()), Record::Close(())] {
-            Output::new(&mut stream).send(&record).unwrap();
-        }
-        let (root, mut input) = (parent.path().join("copy"), Input::new(&stream[..]));
-        Patch::run(&root, &mut input, None, &0.into(), &|| Ok(())).unwrap_err();
+        let mut patch = Patch::open(&root).unwrap();
+        let result = records.iter().try_for_each(|record| {
+            let mut bytes = Vec::new();
+            record.write(&mut bytes).unwrap();
+            patch.apply(&Record::read(&mut bytes.as_slice())?)
+        });
+        remove_detached(&root).unwrap();
+        assert!(result.is_err(), "{records:?}");
         assert_eq!(describe(), before);
     }
 }
