@@ -76,6 +76,7 @@ impl Binder {
             Object::Class(class) => {
                 self.has_seen_default_class |= *name == *litek8s_protocol::local_path::CLASS;
                 replace(&mut self.storage.classes, name, class.as_ref());
+                self.queue.add(Item::DefaultClass);
                 self.queue_claims(|claim| claim.volume.is_none());
             }
             Object::LocalPathConfig(config) => {

@@ -165,7 +165,7 @@ impl Change {
         let object = match kind {
             Kind::Namespace => Object::Namespace(read(json)?.map(Namespace::new)),
             Kind::Node => Object::Node(read(json)?.map(|it| Arc::new(NodeInfo::new(&key, it)))),
-            Kind::StorageClass => Object::Class(read(json)?.map(|it| Arc::new(Class::new(it)))),
+            Kind::StorageClass => Object::Class(read(json)?.map(|it| Arc::new(Class::new(&key, it)))),
             Kind::PersistentVolume => Object::Volume(read(json)?.map(|it| Arc::new(Volume::new(&key, it)))),
             Kind::PersistentVolumeClaim => {
                 Object::Claim(read(json)?.map(|it| Arc::new(Claim::new(&key, it))))

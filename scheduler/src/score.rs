@@ -1,6 +1,7 @@
 //! The best of the nodes on which a pod may run. Each score is between 0 and 100, and has kube-scheduler's weight.
 //!
-//! Unlike in kube-scheduler, a tie goes to the node with the fewest pods, and then to the first name.
+//! Unlike in kube-scheduler, a tie goes to the node with the fewest pods, and then to the first name. The
+//! room for a new local volume weighs as much as a preferred affinity, because that volume will keep its pod on the node.
 
 use k8s_openapi::api::core::v1::PodSpec;
 use litek8s_podspec::{self as podspec, CPU, MEMORY, Resources};
@@ -33,6 +34,7 @@ pub(crate) fn best<'a>(filter: &Filter<'_>, hosts: &[Host<'a>]) -> Option<Host<'
         (2.0, relative_to_highest(each(&|host| preferred_node(spec, host.node)))),
         (2.0, spread::scores(cluster, pod, spec, hosts)),
         (2.0, relative_to_range(each(&|host| preferences.sum(host.node) as f64))),
+        (2.0, relative_to_highest(filter.volumes.room(hosts))),
         (1.0, each(&|host| least_allocated(pod, host))),
         (1.0, each(&|host| balance(pod, host))),
         (1.0, each(&|host| image_locality(&images, host.node))),

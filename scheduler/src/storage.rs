@@ -242,6 +242,7 @@ impl Volume {
 /// A StorageClass.
 #[derive(Debug)]
 pub(crate) struct Class {
+    pub(crate) reference: Reference,
     pub(crate) provisioner: String,
     pub(crate) reclaim_policy: String,
     pub(crate) waits_for_consumer: bool,
@@ -254,17 +255,21 @@ pub(crate) struct Class {
     pub(crate) standby: Option<String>,
     /// The parameter or annotation `allowUnsafePathPattern`.
     pub(crate) allows_unsafe_path: bool,
+    pub(crate) allows_expansion: Option<bool>,
     allowed_topologies: Vec<TopologySelectorTerm>,
     is_default: bool,
     creation_time: i64,
 }
 
 impl Class {
-    pub(crate) fn new(class: StorageClass) -> Self {
+    pub(crate) fn new(key: &Key, class: StorageClass) -> Self {
+        let reference = Reference::new(Kind::StorageClass, key, &class.metadata);
         let annotations = class.metadata.annotations.unwrap_or_default();
         let allows_unsafe_path = (class.parameters.iter().chain([&annotations]))
             .any(|all| all.get("allowUnsafePathPattern").is_some_and(|it| it == "true"));
         Self {
+            reference,
+            allows_expansion: class.allow_volume_expansion,
             provisioner: class.provisioner,
             reclaim_policy: class.reclaim_policy.unwrap_or_else(|| "Delete".to_owned()),
             waits_for_consumer: class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"),

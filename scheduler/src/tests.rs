@@ -9,6 +9,7 @@ mod placement;
 mod preemption;
 mod properties;
 mod standby;
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -181,6 +181,25 @@ impl<'a> VolumeFilter<'a> {
         self.unbound.iter().filter_map(|it| failures.get(&it.claim.reference.key)?.get(node.name())).sum()
     }
 
+    /// For each host, from 0 to 1: how well the pod's new `local-path` volumes would fit on its disks.
+    pub(crate) fn room(&self, hosts: &[Host<'_>]) -> Vec<f64> {
+        let storage = self.storage;
+        if !self.unbound.iter().any(|it| storage.is_built_in(it.class)) {
+            return vec![1.0; hosts.len()];
+        }
+        let rooms = local_path::Rooms::new(storage);
+        let fit = |node| {
+            let new = self.choose(node).unwrap_or_default().into_iter().filter_map(|choice| {
+                let Choice::Provision(claim) = choice else { return None };
+                let class = storage.class_of(claim).filter(|class| storage.is_built_in(class))?;
+                let folders = local_path::folders(storage, claim, class, node).ok()?;
+                Some((claim, rooms.best(node, &folders, claim)))
+            });
+            rooms.fit_all(node, &Vec::from_iter(new))
+        };
+        hosts.iter().map(|host| fit(host.node)).collect()
+    }
+
     fn has_capacity(&self, claim: &Claim, class: &Class, node: &NodeInfo) -> bool {
         let size = quantity::units(&claim.size);
         self.storage.csi.has_capacity(&class.provisioner, claim.class_name(), size, node.labels())
@@ -188,7 +207,7 @@ impl<'a> VolumeFilter<'a> {
 
     fn can_provision(&self, claim: &Claim, class: &Class, node: &NodeInfo) -> bool {
         let built_in_can = || {
-            local_path::folder(self.storage, claim, class, node).is_ok()
+            local_path::folders(self.storage, claim, class, node).is_ok()
                 && local_path::refusal(claim).is_none()
         };
         class.provisions() && class.allows(node) && (!self.storage.is_built_in(class) || built_in_can())

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::volume::{Binding, binding};
 use super::{Binder, local_path};
-use crate::storage::{BOUND_BY_CONTROLLER, Claim, Volume};
+use crate::storage::{BOUND_BY_CONTROLLER, Claim, Storage};
 use crate::{Action, Event};
 
 /// On a claim: it has been bound. If its volume is missing from then on, the claim is lost.
@@ -23,7 +23,7 @@ pub(super) fn decide(binder: &Binder, claim: &Claim) -> Vec<Action> {
         return Vec::new();
     }
     match &claim.volume {
-        Some(name) => with_volume(claim, name, binder.storage.volumes.get(name.as_str()).map(|it| &**it)),
+        Some(name) => with_volume(&binder.storage, claim, name),
         None if claim.terminating => Vec::new(),
         None => without_volume(binder, claim),
     }
@@ -81,11 +81,11 @@ pub(super) fn waiting_for_consumer(claim: &Claim) -> Event {
 }
 
 /// For a claim that names its volume, be it by its author or by an earlier step.
-fn with_volume(claim: &Claim, name: &str, volume: Option<&Volume>) -> Vec<Action> {
+fn with_volume(storage: &Storage, claim: &Claim, name: &str) -> Vec<Action> {
     let reference = &claim.reference;
     let was_bound = claim.annotations.contains_key(BIND_COMPLETED);
     let warn = |reason, message| vec![Action::Record(Event::warning(reference, reason, message))];
-    let Some(volume) = volume else {
+    let Some(volume) = storage.volumes.get(name) else {
         if was_bound {
             let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
             return lose(claim, "ClaimLost", message);
@@ -119,6 +119,8 @@ fn with_volume(claim: &Claim, name: &str, volume: Option<&Volume>) -> Vec<Action
         vec![Action::patch_status(reference, status)]
     } else if claim.phase == "Bound" && claim.bound_access_modes != volume.access_modes {
         vec![Action::patch_status(reference, json!({"accessModes": volume.access_modes}))]
+    } else if let Some(actions) = local_path::expand(storage, claim, volume) {
+        actions
     } else if claim.is_expanding {
         let message = "waiting for an external controller to expand this PVC";
         vec![Action::Record(Event::normal(reference, "ExternalExpanding", message))]

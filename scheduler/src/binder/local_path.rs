@@ -7,11 +7,13 @@
 //!
 //! - `ConfigurationIgnored`: A part of the configuration of `local-path` has no effect.
 
+mod expansion;
 mod holds;
 mod orphans;
 mod pattern;
 mod place;
 mod reclaim;
+mod room;
 
 use litek8s_protocol::local_path::inventory::PREDECESSORS;
 use litek8s_protocol::local_path::transfer::Location;
@@ -26,20 +28,24 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::storage::{Claim, Class, IS_DEFAULT, SELECTED_NODE, Volume};
 use crate::{Action, Event, Kind, LocalPath};
+pub(super) use expansion::expand;
 pub(super) use holds::Holds;
-pub(crate) use place::folder;
+pub(crate) use place::{folder, folders};
 pub(super) use reclaim::{has_copy, nodes_of, reclaim, update_requests};
+pub(crate) use room::Rooms;
 
-/// Creates the class as soon as a node can hold its volumes. It becomes the default unless there is one.
+/// Creates the class as soon as a node can hold its volumes. It becomes the default unless there is one. An
+/// earlier one is made to allow expansion.
 pub(super) fn create_class(binder: &Binder) -> Vec<Action> {
     let is_usable = binder.nodes.values().any(|node| node.local_path.directory.is_some());
     if binder.storage.local_path != LocalPath::BuiltIn || binder.has_seen_default_class || !is_usable {
-        return Vec::new();
+        return expansion::allow(&binder.storage);
     }
     let is_default = binder.storage.default_class().is_none();
     let class = json!({
         "metadata": {"name": CLASS, "annotations": {IS_DEFAULT[0]: is_default.to_string()}},
         "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer", "reclaimPolicy": "Delete",
+        "allowVolumeExpansion": true,
     });
     vec![Action::Create(Kind::StorageClass, class)]
 }
@@ -74,7 +80,7 @@ pub(super) fn provision(binder: &Binder, claim: &Claim, class: &Class) -> Vec<Ac
         (None, None) if class.waits_for_consumer => {
             let nodes = binder.nodes.values().filter(|node| node.local_path.directory.is_some());
             let causes: Option<Vec<String>> =
-                nodes.map(|node| folder(&binder.storage, claim, class, node).err()).collect();
+                nodes.map(|node| folders(&binder.storage, claim, class, node).err()).collect();
             return match causes.iter().flatten().next() {
                 Some(cause) => vec![failed(cause)],
                 None => vec![Action::Record(claim::waiting_for_consumer(claim))],

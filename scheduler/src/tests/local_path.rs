@@ -116,7 +116,7 @@ fn a_class_names_the_folder() {
     assert_eq!(world.get(VOLUME, volume)["spec"]["local"]["path"], format!("/fast/{volume}_default_data"));
 }
 
-fn configure(world: &mut World, text: &str) {
+pub(super) fn configure(world: &mut World, text: &str) {
     let map = json!({"data": {"config.json": text, "setup": "#!/bin/sh"}}).to_string();
     let change =
         Change::local_path_config(Key::new("kube-system", "local-path-config"), Some(map.as_bytes()));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use litek8s_protocol::local_path::{self, provisioned_for};
 
-use super::{node_of, pattern};
+use super::{Rooms, node_of, pattern};
 use crate::node::NodeInfo;
 use crate::storage::{Claim, Class, Storage, Volume};
 
@@ -15,14 +15,22 @@ pub(crate) fn folder<'a>(
     class: &'a Class,
     node: &'a NodeInfo,
 ) -> Result<&'a str, String> {
+    Ok(Rooms::new(storage).best(node, &folders(storage, claim, class, node)?, claim))
+}
+
+/// The folders that it may use; never none.
+pub(crate) fn folders<'a>(
+    storage: &'a Storage,
+    claim: &Claim,
+    class: &'a Class,
+    node: &'a NodeInfo,
+) -> Result<Vec<&'a str>, String> {
     let own = node.local_path.directory.as_deref();
     let own = own.ok_or_else(|| format!("node {:?} does not provide local-path volumes", node.name()))?;
-    let folders = storage
+    storage
         .local_path_config()
         .folders(claim.class_name(), class.node_path.as_deref(), node.name(), own)
-        .map_err(|error| error.to_string())?;
-    // The UID is random, and the same at every attempt.
-    Ok(folders[claim.reference.uid.bytes().map(usize::from).sum::<usize>() % folders.len()])
+        .map_err(|error| error.to_string())
 }
 
 /// The volume's directory, and its entry in the folder if that is another path.
