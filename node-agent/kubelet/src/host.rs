@@ -1,6 +1,6 @@
 //! What all pods of a node share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use crate::start_queue::StartQueue;
 use crate::table::PodTable;
 use crate::volumes::PodVolumes;
 use crate::volumes::local_path::Store;
+use crate::volumes::local_path::space::Fill;
 use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.
@@ -37,6 +38,8 @@ pub(crate) struct Host {
     pub(crate) local_volumes: Store,
     /// The claims whose writers were evicted, while the disk is short of space.
     pub(crate) stopped_claims: watch::Sender<BTreeSet<String>>,
+    /// How full the local claims of its pods are, by `NAMESPACE/NAME`.
+    pub(crate) claim_fills: watch::Sender<BTreeMap<String, Fill>>,
     pub(crate) plugins: Option<Plugins>,
     pub(crate) devices: litek8s_plugins::devices::Manager,
     pub(crate) objects: Objects,

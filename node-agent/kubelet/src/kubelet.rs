@@ -142,6 +142,8 @@ impl Kubelet {
         host.client.diagnostics().register(move || table.diagnose());
         let (sampler, thresholds) = (self.lookup.sampler.clone(), self.config.options.eviction_hard.clone());
         let eviction = Eviction { host: host.clone(), sampler, thresholds, pressure };
+        let space = volumes::local_path::space::run(&host, &self.config.options.eviction_hard);
+        let eviction = futures::future::join(eviction.run(), space);
         let report = async {
             loop {
                 self.report_ready(&host, *pressures.borrow_and_update());
@@ -168,7 +170,7 @@ impl Kubelet {
             host.plugins.as_ref().map(|plugins| plugins.run(&host.state_dir, &host.devices, active)),
         );
         let plugins = join3(plugins, host.devices.run(), devices::report(&host.client, &host.devices));
-        let others = async { tokio::join!(report, eviction.run(), images, local_path, plugins, drain) };
+        let others = async { tokio::join!(report, eviction, images, local_path, plugins, drain) };
         tokio::select! {
             result = pods.run() => result,
             _ = others => Ok(()),
@@ -274,6 +276,7 @@ impl Kubelet {
             watchdog_device: self.config.options.watchdog_device.clone(),
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
             stopped_claims: watch::Sender::default(),
+            claim_fills: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
             state_dir,
             context,

@@ -102,7 +102,7 @@ impl Lookup {
             "metrics" => {
                 let (host, mut out) = (self.host()?, Exposition::open_metrics());
                 stats::kubelet(host, &mut out);
-                VolumeSample::take(&host.table).await.write(&mut out);
+                VolumeSample::take(host).await.write(&mut out);
                 (PROMETHEUS, out.finish())
             }
             "metrics/resource" => {
@@ -124,9 +124,9 @@ impl Lookup {
     }
 
     async fn summary(&self, only_cpu_and_memory: bool) -> Result<String, Refusal> {
-        let table = &self.host()?.table;
+        let host = self.host()?;
         let (scope, (volumes, files)) = match only_cpu_and_memory {
-            false => (Scope::Details, tokio::join!(VolumeSample::take(table), self.files.get(table))),
+            false => (Scope::Details, tokio::join!(VolumeSample::take(host), self.files.get(&host.table))),
             true => (Scope::Usage, Default::default()),
         };
         self.measure(scope, move |host, sample| stats::summary(host, sample, &volumes, &files)).await

@@ -21,7 +21,7 @@ async fn containers_get_their_volumes_and_leave_nothing() -> Result<()> {
             ("link", a_sub_path_does_not_follow_a_link_to_the_host),
             ("propagation", a_mount_passes_between_containers),
             ("backup", a_backup_program_finds_the_volumes_in_the_kubelets_root),
-            ("statistics", a_claim_has_statistics),
+            ("size", an_outgrown_claim_is_reported_and_can_be_enlarged),
             ("claim", a_claim_is_writable_by_the_fs_group_and_goes_with_its_pod),
             ("block", a_local_block_volume_is_a_device),
             ("removal", nothing_of_the_pods_stays),
@@ -149,10 +149,33 @@ fn a_backup_program_finds_the_volumes_in_the_kubelets_root(cluster: &Cluster) ->
     cluster.pod("backup").await_output(&script, "scratchrows")
 }
 
-fn a_claim_has_statistics(cluster: &Cluster) -> Result<()> {
-    let capacity: u64 = cluster.pod("claim").shell("echo -n $(($(stat -f -c '%b * %S' /data)))")?.parse()?;
-    let claim =
-        cluster.kubectl.ok(&["get", "persistentvolumeclaims", "-o", "jsonpath={.items[0].metadata.name}"])?;
+fn an_outgrown_claim_is_reported_and_can_be_enlarged(cluster: &Cluster) -> Result<()> {
+    let (claim, api) = ("claim-data", cluster.api());
+    cluster.pod("claim").shell("head -c 4194304 /dev/urandom > /data/large && sync /data/large")?;
+    await_statistics(cluster, claim, 1 << 20)?;
+    eventually("the Event and the Node's figures", || {
+        let events =
+            ["get", "events", "--field-selector=reason=VolumeOutgrown", "-o", "jsonpath={..message}"];
+        let messages = cluster.kubectl.ok(&events)?;
+        ensure!(messages.contains("but the PVC asks for only 1"), "{messages}");
+        let space = api.value(&["node/node-1"], r"{.metadata.annotations.litek8s\.dev/local-path-space}")?;
+        let space: Value = serde_json::from_str(&space)?;
+        let used = space["used"][api.value(&["pvc", claim], "{.spec.volumeName}")?].as_u64();
+        ensure!(used > Some(4 << 20) && space["disks"][0]["room"].as_u64() > Some(0), "{space}");
+        Ok(())
+    })?;
+
+    let patch = json!({"spec": {"resources": {"requests": {"storage": "2Mi"}}}}).to_string();
+    cluster.kubectl.ok(&["patch", "pvc", claim, "-p", &patch])?;
+    await_statistics(cluster, claim, 2 << 20)?;
+    let sizes = "jsonpath={.items[*].spec.capacity.storage} {.items[*].status.capacity.storage}";
+    let sizes = cluster.kubectl.ok(&["get", "pv,pvc", "-o", sizes])?;
+    ensure!(sizes == "2Mi 2Mi", "{sizes}");
+    Ok(())
+}
+
+/// Only an outgrown claim is sure to be shown, however full the machine's disk is.
+fn await_statistics(cluster: &Cluster, claim: &str, capacity: u64) -> Result<()> {
     let series = format!(
         r#"kubelet_volume_stats_capacity_bytes{{namespace="default",persistentvolumeclaim="{claim}"}} {capacity}"#
     );
@@ -162,7 +185,9 @@ fn a_claim_has_statistics(cluster: &Cluster) -> Result<()> {
         let summary: Value = serde_json::from_str(&from_node(cluster, "stats/summary")?)?;
         let mut volumes = summary["pods"].as_array().into_iter().flatten().map(|pod| &pod["volume"][0]);
         ensure!(
-            volumes.any(|one| one["pvcRef"]["name"] == claim && one["capacityBytes"] == capacity),
+            volumes.any(|one| one["pvcRef"]["name"] == claim
+                && one["capacityBytes"] == capacity
+                && one["usedBytes"].as_u64() > Some(4 << 20)),
             "{summary}"
         );
         Ok(())

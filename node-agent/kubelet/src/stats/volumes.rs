@@ -5,6 +5,8 @@
 //! - `kubelet_volume_stats_capacity_bytes`, `kubelet_volume_stats_available_bytes`,
 //!   `kubelet_volume_stats_used_bytes`, `kubelet_volume_stats_inodes`, `kubelet_volume_stats_inodes_free`,
 //!   `kubelet_volume_stats_inodes_used`, `kubelet_volume_stats_health_status_abnormal`: The file system of each PVC.
+//!   For a `local-path` volume, the bytes are those of the volume and its PVC, unless its disk has less left than the
+//!   PVC, or has less than 15 % free and is fuller than the PVC.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +14,8 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::exposition::{Exposition, Labels};
+use crate::host::Host;
 use crate::pod::{has_claim_or_csi_volume, namespace, uid};
-use crate::table::PodTable;
 use crate::volumes::{Amounts, VolumeStats};
 
 /// A metric's name after its prefix, and its value.
@@ -53,11 +55,17 @@ pub(super) fn entry(volume: &VolumeStats, namespace: &str, time: &str) -> Value 
 pub(crate) struct VolumeSample(BTreeMap<String, (String, Vec<VolumeStats>)>);
 
 impl VolumeSample {
-    pub(crate) async fn take(table: &PodTable) -> Self {
-        let mut views = table.all();
+    pub(crate) async fn take(host: &Host) -> Self {
+        let mut views = host.table.all();
         views.retain(|view| view.sandbox.is_some() && has_claim_or_csi_volume(&view.pod));
         let pods = views.into_iter().map(|view| async move {
-            let volumes = view.volumes.stats(&view.pod).await;
+            let mut volumes = view.volumes.stats(&view.pod).await;
+            for volume in &mut volumes {
+                let claim = volume.claim.as_ref().map(|claim| format!("{}/{claim}", namespace(&view.pod)));
+                if let Some(fill) = claim.and_then(|claim| host.claim_fills.borrow().get(&claim).copied()) {
+                    volume.bytes = volume.bytes.map(|disk| fill.or_fuller(disk));
+                }
+            }
             (uid(&view.pod).to_owned(), (namespace(&view.pod).to_owned(), volumes))
         });
         Self(join_all(pods).await.into_iter().collect())

@@ -6,6 +6,7 @@ mod mount;
 pub(crate) mod pull;
 pub(crate) mod report;
 pub(crate) mod restore;
+pub(crate) mod space;
 mod store;
 pub(crate) mod transfer;
 mod trash;
@@ -117,14 +118,16 @@ async fn follow_node(client: Client, store: &Store, deleted: &Notify) {
 async fn reconcile(client: &Client, node: &Node, store: &Store) -> bool {
     let (name, observed, store) = (node.name_any(), node.annotations().clone(), store.clone());
     let (changes, complete) = blocking(move || answer(&name, &observed, &store)).await;
-    if changes.is_empty() {
-        return complete;
-    }
+    (changes.is_empty() || annotate(client, changes).await) && complete
+}
+
+/// Sets or removes annotations of the node's own Node, and says whether that succeeded.
+async fn annotate(client: &Client, changes: BTreeMap<String, Option<String>>) -> bool {
     let patch = Patch::Merge(json!({"metadata": {"annotations": changes}}));
     let (nodes, name, parameters) =
-        (Api::<Node>::all(client.kube()), node.name_any(), PatchParams::default());
-    let error = match tokio::time::timeout(REQUEST_TIMEOUT, nodes.patch(&name, &parameters, &patch)).await {
-        Ok(Ok(_)) => return complete,
+        (Api::<Node>::all(client.kube()), client.node_name(), PatchParams::default());
+    let error = match tokio::time::timeout(REQUEST_TIMEOUT, nodes.patch(name, &parameters, &patch)).await {
+        Ok(Ok(_)) => return true,
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };

@@ -1,0 +1,48 @@
+//! What the statistics say of a local volume. It has two limits, its claim and its disk, and they show the one that
+//! matters. Pure.
+
+use crate::volumes::Amounts;
+
+/// The percentage of free space below which the usual alert, `KubePersistentVolumeFillingUp`, looks at a volume.
+const LOW_PERCENT: u128 = 15;
+
+/// A volume against its claim, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Fill {
+    /// It may exceed the capacity.
+    pub(crate) used: u64,
+    pub(crate) capacity: u64,
+}
+
+impl Fill {
+    /// The claim's amounts, unless the `disk` has less left than the claim, or is nearly full and fuller than the claim.
+    pub(crate) fn or_fuller(self, disk: Amounts) -> Amounts {
+        let available = self.capacity.saturating_sub(self.used);
+        let [disk_free, disk_total, free, total] =
+            [disk.available, disk.total, available, self.capacity].map(u128::from);
+        let is_low = disk_free * 100 < disk_total * LOW_PERCENT;
+        if disk_free < free || (is_low && disk_free * total < free * disk_total) {
+            return disk;
+        }
+        Amounts { total: self.capacity, used: self.used, available }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_with_room_never_hides_a_disk_without() {
+        let shown = |used, capacity, available| {
+            let disk = Amounts { total: 1000, used: 1000 - available, available };
+            let Amounts { total, used, available } = Fill { used, capacity }.or_fuller(disk);
+            [total, used, available]
+        };
+        assert_eq!(shown(1, 10, 300), [10, 1, 9]);
+        assert_eq!(shown(1, 400, 300), [1000, 700, 300], "the disk ends before the claim");
+        assert_eq!(shown(1, 10, 100), [1000, 900, 100], "the disk is nearly full");
+        assert_eq!(shown(95, 100, 100), [100, 95, 5], "the claim is fuller still");
+        assert_eq!(shown(50, 10, 100), [10, 50, 0], "the claim is outgrown");
+    }
+}
