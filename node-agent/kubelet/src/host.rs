@@ -12,6 +12,7 @@ use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
 use tokio::sync::watch;
 
+use crate::eviction::Source;
 use crate::fence_renewals::Renewals;
 use crate::freeze_lock::FreezeLock;
 use crate::images::Images;
@@ -36,8 +37,8 @@ pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
     pub(crate) local_volumes: Store,
-    /// The claims whose writers were evicted, while the disk is short of space.
-    pub(crate) stopped_claims: watch::Sender<BTreeSet<String>>,
+    /// The claims and directories whose writers were evicted, while the disk is short of space.
+    pub(crate) stopped_sources: watch::Sender<BTreeSet<Source>>,
     /// How full the local claims of its pods are, by `NAMESPACE/NAME`.
     pub(crate) claim_fills: watch::Sender<BTreeMap<String, Fill>>,
     pub(crate) plugins: Option<Plugins>,

@@ -275,7 +275,7 @@ impl Kubelet {
             renewals: Renewals::default(),
             watchdog_device: self.config.options.watchdog_device.clone(),
             starts: StartQueue::new(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)),
-            stopped_claims: watch::Sender::default(),
+            stopped_sources: watch::Sender::default(),
             claim_fills: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
             state_dir,

@@ -99,6 +99,35 @@ async fn a_fast_writer_is_stopped_before_the_disk_is_full_and_no_sooner() -> Res
     cluster.passed()
 }
 
+#[tokio::test]
+async fn one_allocation_and_a_host_path_are_traced_to_their_pods() -> Result<()> {
+    let (cluster, state) = with_database("fastonce").await?;
+    let condition = r#"{.status.conditions[?(@.type=="litek8s.dev/VolumePressure")].reason}"#;
+    let mut recorder = pod("recorder", &writing("/data/film", 100));
+    recorder["spec"]["volumes"] = json!([{"name": "data", "hostPath": {"path": format!("{state}/recordings"), "type": "DirectoryOrCreate"}}]);
+    is_stopped(&cluster, &state, &recorder, "/recordings kept growing")?;
+    cluster.api().await_value(&["node/node-1"], condition, "ClaimsFillDisk")?;
+    on_node(&cluster, &format!("rm {state}/recordings/film"))?;
+    cluster.api().await_value(&["node/node-1"], condition, "NoVolumePressure")?;
+
+    // It would take every block that becomes free, and so the reserve too.
+    let script = "for try in $(seq 600); do fallocate -l 20G /data/film || true; sleep 0.5; done";
+    start(&cluster, &[pod("bystander", "true")])?;
+    cluster.kubectl.apply(&with_claim(&cluster, "torrent", "films", script)?.to_string())?;
+    await_eviction(&cluster, "torrent", CAUSE)?;
+    let message = cluster.pod("torrent").get("{.status.message}")?;
+    ensure!(message.contains("The claim default/films kept growing"), "{message}");
+    eventually("the release of the reserve", || {
+        on_node(&cluster, &format!("test ! -e {state}/disk-reserve"))
+    })?;
+    cluster.pod("database").await_output("head -c 1000000 /dev/zero >/data/more", "")?;
+    start(&cluster, &[with_claim(&cluster, "rescue", "films", "rm /data/film")?])?;
+    cluster.api().await_value(&["node/node-1"], condition, "NoVolumePressure")?;
+    let evicted = evicted(&cluster.lab.log(Role::Agent, &NODE))?;
+    ensure!(evicted == ["recorder", "torrent"], "{evicted:?}");
+    cluster.passed()
+}
+
 mod long {
     use super::*;
 

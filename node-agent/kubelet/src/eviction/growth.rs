@@ -2,7 +2,11 @@
 //! stopped while the disk is above its threshold.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
+
+use litek8s_volume::usage::Recent;
 
 use super::Signal;
 use super::forecast::{fast_rate, per_second, step};
@@ -16,18 +20,28 @@ const POD_DIVISOR: u64 = 4;
 
 /// Files that are measured together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(crate) enum Source {
     /// The volume of the claim `NAMESPACE/NAME`.
     Claim(String),
+    /// The directory that pods mount as a `hostPath` volume with this path.
+    HostPath(PathBuf),
     /// The ephemeral storage of the pod with this UID.
     Pod(String),
 }
 
 impl Source {
-    pub(super) fn claim(&self) -> Option<&str> {
+    /// Whether its files stay when its writers are evicted.
+    pub(super) fn is_persistent(&self) -> bool {
+        !matches!(self, Self::Pod(_))
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Claim(claim) => Some(claim),
-            Self::Pod(_) => None,
+            Self::Claim(claim) => write!(f, "the PVC {claim}"),
+            Self::HostPath(path) => write!(f, "the hostPath {}", path.display()),
+            Self::Pod(uid) => write!(f, "the pod with the UID {uid}"),
         }
     }
 }
@@ -40,6 +54,29 @@ pub(super) struct Measurement {
     /// What the disk had left before and after the walk.
     pub(super) before: u64,
     pub(super) after: u64,
+    /// What the files' times say may be new since the [`Onset`], if there is one.
+    pub(super) recent: Recent,
+}
+
+/// The last reading before a disk began to fill fast. A single `fallocate` can end before any walk begins, so that two
+/// walks would show no growth.
+#[derive(Debug, Clone)]
+pub(super) struct Onset {
+    pub(super) at: Instant,
+    pub(super) available: u64,
+    /// The last known bytes of the sources that were measured for other reasons. They may be hours old.
+    pub(super) sizes: BTreeMap<Source, u64>,
+}
+
+impl Onset {
+    /// What a walk at that time would have found. A file that has merely changed, as a database's does all the time, counts
+    /// only as far as its source is known to have grown.
+    fn measurement(&self, source: &Source, first: Measurement) -> Measurement {
+        let known_growth = self.sizes.get(source).map_or(0, |size| first.used.saturating_sub(*size));
+        let growth = first.recent.created.max(first.recent.changed.min(known_growth));
+        let used = first.used.saturating_sub(growth);
+        Measurement { used, finished: self.at, before: self.available, after: self.available, ..first }
+    }
 }
 
 struct Record {
@@ -54,16 +91,19 @@ struct Record {
 pub(super) struct Growth {
     signal: Signal,
     records: BTreeMap<Source, Record>,
+    /// What the first measurement of each source is compared with.
+    pub(super) onset: Option<Onset>,
 }
 
 impl Growth {
     pub(super) fn new(signal: Signal) -> Self {
-        Self { signal, records: BTreeMap::new() }
+        Self { signal, records: BTreeMap::new(), onset: None }
     }
 
     /// Takes a measurement, and returns whether the source's writers have to be stopped.
     pub(super) fn record(&mut self, source: &Source, new: Measurement, threshold: u64) -> bool {
-        let first = Record { last: new, spurt: None, baseline: None };
+        let earlier = self.onset.as_ref().map_or(new, |onset| onset.measurement(source, new));
+        let first = Record { last: earlier, spurt: None, baseline: None };
         let record = self.records.entry(source.clone()).or_insert(first);
         let (last, step) = (std::mem::replace(&mut record.last, new), step(threshold));
         let (growth, loss) = (new.used.saturating_sub(last.used), last.after.saturating_sub(new.before));
@@ -81,7 +121,7 @@ impl Growth {
         }
         let baseline = *record.baseline.insert(record.baseline.unwrap_or(new.used).min(new.used));
         let allowance = match source {
-            Source::Claim(_) => step,
+            Source::Claim(_) | Source::HostPath(_) => step,
             Source::Pod(_) => threshold / POD_DIVISOR,
         };
         let is_culprit =
@@ -102,12 +142,10 @@ impl Growth {
         self.records.retain(|source, _| keep(source));
     }
 
-    /// What each claim used when it was last measured.
-    pub(super) fn claims(&self) -> BTreeMap<String, u64> {
-        self.records
-            .iter()
-            .filter_map(|(source, it)| Some((source.claim()?.to_owned(), it.last.used)))
-            .collect()
+    /// What each persistent source used when it was last measured.
+    pub(super) fn persistent(&self) -> BTreeMap<Source, u64> {
+        let records = self.records.iter().filter(|(source, _)| source.is_persistent());
+        records.map(|(source, it)| (source.clone(), it.last.used)).collect()
     }
 }
 
@@ -122,7 +160,9 @@ mod tests {
         for (row, &(millis, free, usage)) in rows.iter().enumerate() {
             let (finished, free) = (start + Duration::from_millis(millis), free << 20);
             for (number, used) in usage.into_iter().enumerate() {
-                let measurement = Measurement { used: used << 20, finished, before: free, after: free };
+                let recent = Recent::default();
+                let measurement =
+                    Measurement { used: used << 20, finished, before: free, after: free, recent };
                 if growth.record(&kind(number.to_string()), measurement, 2000 << 20) {
                     all.push([row, number]);
                 }
@@ -163,6 +203,28 @@ mod tests {
         assert_eq!(stopped(Source::Claim, &rows), [[2, 1]]);
         assert!(stopped(Source::Pod, &rows).is_empty());
         assert_eq!(stopped(Source::Pod, &[(0, 1900, [0]), (600_000, 1300, [600])]), [[1, 0]]);
+    }
+
+    #[test]
+    fn one_large_allocation_is_traced_to_its_source_by_the_first_walk() {
+        // In GiB. The disk has lost 40 of them in three seconds.
+        let is_stopped = |known: Option<u64>, used: u64, [changed, created]: [u64; 2]| {
+            let (mut growth, at, source) =
+                (Growth::new(Signal::Disk), Instant::now(), Source::Claim("a".into()));
+            let sizes = BTreeMap::from_iter(known.map(|size| (source.clone(), size << 30)));
+            growth.onset = Some(Onset { at, available: 40 << 30, sizes });
+            let recent = Recent { changed: changed << 30, created: created << 30 };
+            let finished = at + Duration::from_secs(3);
+            growth.record(
+                &source,
+                Measurement { used: used << 30, finished, before: 0, after: 0, recent },
+                2 << 30,
+            )
+        };
+        assert!(is_stopped(None, 41, [40, 40]), "a new file");
+        assert!(is_stopped(Some(1), 41, [41, 0]), "a file that was extended");
+        assert!(!is_stopped(Some(90), 91, [91, 1]) && !is_stopped(None, 91, [91, 1]), "a busy database");
+        assert!(!is_stopped(Some(1), 91, [0, 0]), "a volume that grew earlier");
     }
 
     #[test]

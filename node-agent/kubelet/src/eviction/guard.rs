@@ -67,8 +67,8 @@ struct Guard {
     held: BTreeSet<Source>,
     /// The sources whose pods are to be evicted.
     culprits: BTreeSet<Source>,
-    /// The claims whose writers were evicted during this shortage.
-    stopped: BTreeSet<String>,
+    /// The persistent sources whose writers were evicted during this shortage.
+    stopped: BTreeSet<Source>,
     /// Since when the disk has been short, and since when no evicted pod has been ending either.
     short_since: Option<Instant>,
     quiet_since: Instant,
@@ -134,7 +134,7 @@ impl Guard {
         if outlook.is_short() || outlook.is_filling {
             self.survey.advance(outlook);
         } else {
-            self.survey.rest();
+            self.survey.rest(outlook);
         }
         if !outlook.is_short() || self.short_since.is_none() || self.writers.are_ending() {
             self.quiet_since = Instant::now();
@@ -164,7 +164,7 @@ impl Guard {
         let Some(supply) = self.disk.supply().await.filter(|supply| self.disk.is_short(*supply)) else {
             return;
         };
-        self.stopped.extend(culprits.iter().filter_map(Source::claim).map(str::to_owned));
+        self.stopped.extend(culprits.iter().filter(|source| source.is_persistent()).cloned());
         // First, so that no replacement starts.
         self.quiet_since = Instant::now();
         self.publish(outlook);
@@ -174,8 +174,7 @@ impl Guard {
     fn evict(&mut self, source: &Source, supply: Supply, mut outlook: Outlook) {
         outlook.available = supply.available;
         for view in self.writers.of(source) {
-            let message =
-                message::kept_growing((self.disk.signal, supply), &self.disk.thresholds, source.claim());
+            let message = message::kept_growing((self.disk.signal, supply), &self.disk.thresholds, source);
             self.disk.host.metrics.pod_evicted(self.disk.signal.name());
             self.writers.evict(&view, message, outlook);
             // The eviction frees that space, so other pods may start. But replacements must not fill it endlessly.
@@ -201,7 +200,7 @@ impl Guard {
             folder: self.disk.folder.clone(),
             signal: self.disk.signal,
             threshold: outlook.threshold,
-            usage: self.survey.growth.claims(),
+            usage: self.survey.growth.persistent(),
             stopped: self.stopped.clone(),
         });
         let is_settled = self.is_surveyed() && self.quiet_since.elapsed() >= SETTLING_TIME;

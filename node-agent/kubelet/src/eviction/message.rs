@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_podspec::{Resources, container_requests};
 
-use super::{Signal, Thresholds};
+use super::{Signal, Source, Thresholds};
 use crate::machine::{Supply, signed, unsigned};
 
 /// An amount of a resource in canonical form, such as `100Mi`.
@@ -24,16 +24,20 @@ fn shortage((signal, supply): (Signal, Supply), thresholds: &Thresholds) -> Stri
     )
 }
 
-/// The message for a pod that was filling a disk, through a claim or else through its ephemeral storage.
-pub(super) fn kept_growing(level: (Signal, Supply), thresholds: &Thresholds, claim: Option<&str>) -> String {
+/// The message for a pod that was filling a disk through a source.
+pub(super) fn kept_growing(level: (Signal, Supply), thresholds: &Thresholds, source: &Source) -> String {
     let shortage = shortage(level, thresholds);
-    match claim {
-        Some(claim) => {
+    match source {
+        Source::HostPath(path) => format!(
+            "{shortage}The hostPath {} kept growing, and was filling the disk. Its files are kept. ",
+            path.display()
+        ),
+        Source::Claim(claim) => {
             format!(
                 "{shortage}The claim {claim} kept growing, and was filling the disk. Its files are kept. "
             )
         }
-        None => format!(
+        Source::Pod(_) => format!(
             "{shortage}The pod's emptyDir volumes or container file systems kept growing, and were filling the disk. "
         ),
     }

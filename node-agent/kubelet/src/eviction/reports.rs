@@ -35,7 +35,7 @@ impl Reports {
             return;
         }
         let shortages = || all.values().filter_map(|report| report.shortage.as_ref());
-        disk.host.stopped_claims.send_replace(shortages().flat_map(|it| &it.stopped).cloned().collect());
+        disk.host.stopped_sources.send_replace(shortages().flat_map(|it| &it.stopped).cloned().collect());
         let conditions = vec![claims::condition(shortages())];
         let part = NodeStatusPart { conditions, ..NodeStatusPart::default() };
         disk.host.client.node_status().set("volume-pressure", part);

@@ -4,16 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use litek8s_volume::mount_table::share_space;
+use litek8s_volume::usage::{self, Recent, Usage};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::disk::Disk;
 use super::forecast::{Outlook, step};
-use super::growth::{Growth, Measurement, Source};
-use super::{Signal, claims, storage};
+use super::growth::{Growth, Measurement, Onset, Source};
+use super::{Signal, claims, host_paths, storage};
 use crate::pod::{is_critical, uid};
 use crate::table::PodView;
 
@@ -21,6 +22,8 @@ use crate::table::PodView;
 const SPACING: Duration = Duration::from_millis(100);
 /// A walk that takes longer than this is too slow to wait for beside a fast writer.
 const SLOW_WALK: Duration = Duration::from_millis(100);
+/// A file that is this much older than the last calm reading counts as new, because its allocation may have begun later.
+const ONSET_MARGIN: Duration = Duration::from_secs(1);
 
 /// The result of a task.
 pub(super) enum Finding {
@@ -42,6 +45,8 @@ pub(super) struct Survey {
     table: watch::Receiver<BTreeMap<String, Arc<PodView>>>,
     claims: claims::Directories,
     is_listing: bool,
+    /// The last reading of a disk with room, until the survey begins.
+    calm: Option<Onset>,
     walks: BTreeMap<Source, Walk>,
     /// The sources that were measured since the disk became short.
     measured: BTreeSet<Source>,
@@ -57,6 +62,7 @@ impl Survey {
             table,
             claims: BTreeMap::new(),
             is_listing: false,
+            calm: None,
             walks: BTreeMap::new(),
             measured: BTreeSet::new(),
             tasks: JoinSet::new(),
@@ -66,7 +72,11 @@ impl Survey {
     }
 
     /// Forgets all measurements, because the disk has room. A running walk cannot be cancelled.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn rest(&mut self, outlook: Outlook) {
+        let fills = self.disk.host.claim_fills.borrow();
+        let sizes = fills.iter().map(|(claim, fill)| (Source::Claim(claim.clone()), fill.used)).collect();
+        self.calm = Some(Onset { at: Instant::now(), available: outlook.available, sizes });
+        self.claims.retain(|source, _| matches!(source, Source::Claim(_)));
         self.table.mark_changed();
         self.walks.retain(|_, walk| walk.is_running);
         self.measured.clear();
@@ -75,6 +85,13 @@ impl Survey {
 
     /// Starts the walks that are due.
     pub(super) fn advance(&mut self, outlook: Outlook) {
+        if let Some(calm) = self.calm.take() {
+            self.growth.onset = (outlook.is_filling && self.disk.signal == Signal::Disk).then_some(calm);
+        }
+        // Every source that was there at the onset has been compared with it.
+        if !outlook.is_filling && self.is_complete() && !self.walks.is_empty() {
+            self.growth.onset = None;
+        }
         if !self.is_listing && self.table.has_changed().unwrap_or(false) {
             self.table.mark_unchanged();
             self.is_listing = true;
@@ -87,10 +104,8 @@ impl Survey {
         let mut pods = if self.disk.folder.is_none() { self.disk.host.table.all() } else { Vec::new() };
         pods.retain(|view| view.sandbox.is_some() && !view.progress.finished && !is_critical(&view.pod));
         let pods = pods.into_iter().map(|view| (Source::Pod(uid(&view.pod).to_owned()), Files::Pod(view)));
-        let claims = self
-            .claims
-            .iter()
-            .map(|(claim, paths)| (Source::Claim(claim.clone()), Files::Claim(paths.clone())));
+        let claims =
+            self.claims.iter().map(|(source, paths)| (source.clone(), Files::Directories(paths.clone())));
         let sources: BTreeMap<Source, Files> = pods.chain(claims).collect();
         self.walks.retain(|source, walk| walk.is_running || sources.contains_key(source));
         self.measured.retain(|source| sources.contains_key(source));
@@ -108,7 +123,10 @@ impl Survey {
                 let walk = Walk { started: Instant::now(), available: outlook.available, is_running: true };
                 self.walks.insert(source.clone(), walk);
                 let disk = self.disk.clone();
-                self.tasks.spawn(async move { Finding::Walk(source, files.measure(disk).await) });
+                let age =
+                    self.growth.onset.as_ref().map_or(Duration::ZERO, |it| it.at.elapsed() + ONSET_MARGIN);
+                let since = SystemTime::now() - age;
+                self.tasks.spawn(async move { Finding::Walk(source, files.measure(disk, since).await) });
             }
         }
     }
@@ -122,7 +140,10 @@ impl Survey {
     pub(super) fn take(&mut self, finding: Finding, outlook: Outlook) -> Option<(Source, bool)> {
         let (source, measurement) = match finding {
             Finding::Claims(claims) => {
-                (self.claims, self.is_listing) = (claims, false);
+                // The files of a `hostPath` still fill the disk when its last pod has gone.
+                self.claims.retain(|source, _| matches!(source, Source::HostPath(_)));
+                self.claims.extend(claims);
+                self.is_listing = false;
                 return None;
             }
             Finding::Walk(source, measurement) => (source, measurement),
@@ -166,29 +187,39 @@ impl Survey {
 
 /// Where the files of a [`Source`] are.
 enum Files {
-    Claim(Vec<PathBuf>),
+    Directories(Vec<PathBuf>),
     Pod(Arc<PodView>),
 }
 
 impl Files {
-    async fn measure(self, disk: Disk) -> Option<Measurement> {
+    async fn measure(self, disk: Disk, since: SystemTime) -> Option<Measurement> {
         let before = disk.supply().await?.available;
-        let (bytes, inodes) = match self {
-            Self::Claim(paths) => {
-                let directory = disk.directory().to_owned();
-                let walk = move || {
-                    let own = paths.iter().filter(|path| share_space(path, &directory));
-                    let usage = own.filter_map(|path| litek8s_volume::usage::measure(path).ok());
-                    usage.map(|it| (it.bytes, it.inodes)).reduce(|sum, it| (sum.0 + it.0, sum.1 + it.1))
-                };
-                spawn_blocking(walk).await.ok()??
+        let (Usage { bytes, inodes }, recent) = match self {
+            Self::Directories(paths) => {
+                let disk = disk.clone();
+                spawn_blocking(move || measure_directories(&disk, &paths, since)).await.ok()??
             }
+            // If they are large, the eviction manager evicts their pod, and so frees the space.
             Self::Pod(view) => {
                 let total = storage::measure(&view).await.total();
-                (total.bytes, total.inodes)
+                (Usage { bytes: total.bytes, inodes: total.inodes }, Recent::default())
             }
         };
         let used = if disk.signal == Signal::Inodes { inodes } else { bytes };
-        Some(Measurement { used, before, after: disk.supply().await?.available, finished: Instant::now() })
+        let after = disk.supply().await?.available;
+        Some(Measurement { used, before, after, recent, finished: Instant::now() })
     }
+}
+
+/// The sum of those that are on the disk, if any is. Blocks.
+fn measure_directories(disk: &Disk, paths: &[PathBuf], since: SystemTime) -> Option<(Usage, Recent)> {
+    let mut shared = Vec::from_iter(disk.host.local_volumes.folders());
+    shared.push(disk.directory().to_owned());
+    let on_disk = paths.iter().filter(|path| share_space(path, disk.directory()));
+    let own = on_disk.filter_map(|path| host_paths::own_directory(path, &shared));
+    own.filter_map(|path| usage::measure_since(&path, since).ok()).reduce(|(a, a_recent), (b, b_recent)| {
+        let usage = Usage { bytes: a.bytes + b.bytes, inodes: a.inodes + b.inodes };
+        let changed = a_recent.changed + b_recent.changed;
+        (usage, Recent { changed, created: a_recent.created + b_recent.created })
+    })
 }

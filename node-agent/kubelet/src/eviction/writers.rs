@@ -55,7 +55,9 @@ impl Writers {
         let mut pods = self.host.table.all();
         pods.retain(|view| {
             let writes = match source {
-                Source::Claim(claim) => claims::written(&view.pod, &[claim.clone()].into()).is_some(),
+                Source::Claim(_) | Source::HostPath(_) => {
+                    claims::written(&view.pod).any(|(_, it)| it == *source)
+                }
                 Source::Pod(own) => uid(&view.pod) == own && !is_critical(&view.pod),
             };
             writes

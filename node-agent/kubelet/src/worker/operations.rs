@@ -75,7 +75,7 @@ impl Operations {
             })?;
         }
         let free = self.earlier.check(&self.pod, &self.volumes, &self.host.table).await;
-        let free = free.and_then(|()| check_not_stopped(&self.pod, &self.host.stopped_claims.borrow()));
+        let free = free.and_then(|()| check_not_stopped(&self.pod, &self.host.stopped_sources.borrow()));
         free.map_err(|error| Failure::new(error.reason, error.message))?;
         self.volumes.set_shared(shared_volumes(&self.pod, &self.host.table));
         let ready = self.volumes.setup(&self.pod, &self.context, &images).await;

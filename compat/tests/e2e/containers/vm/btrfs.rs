@@ -27,7 +27,7 @@ async fn a_claim_that_fills_a_subvolume_stops_only_its_own_pod() -> Result<()> {
 
     // The threshold is 5 %.
     let size = available(&cluster, &state)? - DISK_BYTES * 4 / 100;
-    cluster.pod("download").shell(&format!("fallocate -l {size} /data/1.film"))?;
+    on_node(&cluster, &format!("cd {state}/storage/*_films && busybox fallocate -l {size} 1.film"))?;
     eventually("the claim to be named", || {
         let message = r#"jsonpath={.status.conditions[?(@.reason=="ClaimsFillDisk")].message}"#;
         let message = cluster.kubectl.ok(&["get", "node/node-1", "-o", message])?;
