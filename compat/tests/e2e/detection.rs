@@ -66,6 +66,7 @@ async fn a_pool_is_all_that_a_network_needs() -> Result<()> {
 
     a_devices_address_is_never_published(&cluster)?;
     each_node_serves_the_vip(&cluster)?;
+    a_redundant_router_gets_the_replies(&cluster)?;
     vips_follow_the_advertised_prefix(&cluster)?;
     a_new_router_moves_nothing(&cluster)?;
     without_nodes_the_network_waits_until_its_owner_moves_it(&cluster)?;
@@ -107,6 +108,30 @@ fn each_node_serves_the_vip(cluster: &Cluster) -> Result<()> {
         ensure!(explained.contains(line), "{explained}");
     }
     Ok(())
+}
+
+/// As with VRRP, the router's address has a virtual MAC address, and its frames have that of the machine.
+fn a_redundant_router_gets_the_replies(cluster: &Cluster) -> Result<()> {
+    const MAC: &str = "00:00:5e:00:01:07";
+    let link = "{.status.detected.routerMAC} {.status.detected.nodes[*].attached}";
+    let before = cluster.api().value(&["vipnetwork/lan"], link)?;
+    let share = format!(
+        "sysctl -qw net.ipv4.conf.all.arp_ignore=1; ip link add vrrp link eth1 address {MAC} type macvlan
+         sysctl -qw net.ipv6.conf.vrrp.disable_ipv6=1 net.ipv4.conf.vrrp.rp_filter=2; ip link set vrrp up
+         ip address add 203.0.113.254/32 dev vrrp; ip address del 203.0.113.254/24 dev eth1
+         ip address add 203.0.113.253/24 dev eth1"
+    );
+    cluster.run(&Member::Outside, &["sh", "-ec", &share])?;
+    cluster.api().await_value(&["vipnetwork/lan"], link, &format!("{MAC} true true true"))?;
+    each_node_serves_the_vip(cluster)?;
+    let undo = "ip address del 203.0.113.253/24 dev eth1; ip address add 203.0.113.254/24 dev eth1
+         ip link del vrrp; sysctl -qw net.ipv4.conf.all.arp_ignore=0";
+    cluster.run(&Member::Outside, &["sh", "-ec", undo])?;
+    // A router that fails over keeps its virtual address, but this one has lost it.
+    (1..=3).try_for_each(|node| {
+        cluster.run(&Member::Node(node), &["ip", "neighbour", "flush", "all"]).map(drop)
+    })?;
+    cluster.api().await_value(&["vipnetwork/lan"], link, &before)
 }
 
 /// The router never withdraws its old prefix, and is known only by its link-local address.

@@ -178,6 +178,8 @@ pub enum Test {
     LocalSource,
     /// `fib daddr type local`: the destination is an address of this node.
     LocalDestination,
+    /// `fib saddr . iif oif exists`: without a mark, a reply would leave by the interface at which the packet arrived.
+    ReversePath,
     /// `ct state new,related`: the connection is in one of these states.
     CtState(CtState),
     /// `ct status dnat`: the connection has one of these bits.

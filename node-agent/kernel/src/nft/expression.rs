@@ -127,6 +127,8 @@ enum Origin {
     Original(u32),
     /// The routing type of the address that `NFTA_FIB_F_…` selects.
     AddressType(u32),
+    /// 1 if a route to the source leads through the input interface, and otherwise 0.
+    ReversePath,
     /// A random number below this one.
     Random(u32),
 }

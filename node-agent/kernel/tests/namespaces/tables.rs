@@ -50,6 +50,9 @@ pub(crate) fn everything() -> Table {
     table.chains.insert("raw".into(), Chain::filter(Hook::Prerouting, -300, [raw]));
     let masquerades = [true, false].map(|fully_random| Rule::always(Statement::Masquerade { fully_random }));
     table.chains.insert("postrouting".into(), Chain::nat(Hook::Postrouting, 100, masquerades));
+    let reverse = Match::from(Test::ReversePath);
+    let reverse = [reverse.clone(), !reverse].map(|test| Rule::new([test], [Statement::Counter]));
+    table.chains.insert("reverse".into(), Chain::filter(Hook::Prerouting, -125, reverse));
     table.chains.insert("prerouting".into(), Chain::nat(Hook::Prerouting, -100, []));
     add_family(&mut table, "4", network("10.42.0.0/15"), ip("10.42.0.5"));
     add_family(&mut table, "6", network("fd42::/57"), ip("fd42::5"));

@@ -91,6 +91,9 @@ impl fmt::Display for Match {
             }
             Test::LocalSource => write!(f, "fib saddr type {is}local"),
             Test::LocalDestination => write!(f, "fib daddr type {is}local"),
+            Test::ReversePath => {
+                write!(f, "fib saddr . iif oif {}", if self.negated { "missing" } else { "exists" })
+            }
             Test::CtState(states) => write!(f, "ct state {has}{}", flags(states.0, &STATES)),
             Test::CtStatus(status) => write!(f, "ct status {has}{}", flags(status.0, &STATUSES)),
         }

@@ -14,7 +14,7 @@ use litek8s_nft::{
     Chain, ChainType, CtState, Datum, Family, Field, Hook, Match, Rule, Selector, Set, Statement, Table,
     Test, Verdict,
 };
-use litek8s_plan::{Facts, IPVS_INTERFACE, Vip, merged};
+use litek8s_plan::{Facts, IPVS_INTERFACE, Mac, Vip, merged};
 
 use crate::probe_results::RouterStates;
 
@@ -126,7 +126,8 @@ fn from_vpns(facts: &Facts, vip: &Vip) -> Vec<Rule> {
 
 /// Every packet counts, because a redirect takes effect in the middle of a connection.
 fn from_neighbours(facts: &Facts, vip: &Vip, routers: &RouterStates) -> Vec<Rule> {
-    let Some(is_router) = is_router(vip, routers).filter(|_| has_direct_clients(facts, vip)) else {
+    let Some(is_router) = router_mac(vip, routers).map(sent_by).filter(|_| has_direct_clients(facts, vip))
+    else {
         return Vec::new();
     };
     let remember = |sender: Match, value| {
@@ -141,23 +142,49 @@ fn from_neighbours(facts: &Facts, vip: &Vip, routers: &RouterStates) -> Vec<Rule
 
 /// The router's frames count on any interface, because it may have learnt the hardware address of the node's Wi-Fi. A
 /// request that another router has delivered is answered by the node's own routes, which may know that router.
+///
+/// A redundant router forwards with the address of its current machine, which no probe shows. There, a request of a remote
+/// client counts as the router's unless the node's own routes lead back to the same link.
 fn from_router(facts: &Facts, vip: &Vip, mark: u32, routers: &RouterStates) -> Vec<Rule> {
-    let Some(is_router) = is_router(vip, routers) else { return Vec::new() };
-    let is_new = Test::CtState(CtState::NEW).into();
-    let remember = Statement::SetCtMark { mask: ARRIVAL, value: FROM_ROUTER };
-    let mut rules = vec![Rule::new([is_new, is_router.clone()], [remember])];
+    let Some(mac) = router_mac(vip, routers) else { return Vec::new() };
+    let (is_new, arrived_here) = (Match::from(Test::CtState(CtState::NEW)), Match::input(&vip.interface));
+    let remember = || [Statement::SetCtMark { mask: ARRIVAL, value: FROM_ROUTER }];
+    let mut rules = vec![Rule::new([is_new.clone(), sent_by(mac)], remember())];
+    let mut senders = vec![vec![arrived_here.clone(), sent_by(mac)]];
+    if is_virtual(mac) {
+        let is_remote = !Match::source(vip.virtual_cidr.trunc());
+        let sender = vec![arrived_here, is_remote, !Match::from(Test::ReversePath)];
+        rules.push(Rule::new([is_new].into_iter().chain(sender.clone()), remember()));
+        senders.push(sender);
+    }
     if facts.interfaces.get(&vip.interface).is_some_and(|link| vip.uses_src_valid_mark(link)) {
-        let sent = [Match::input(&vip.interface), is_router];
-        rules.push(Rule::new(sent, [Statement::SetMark { mask: facts.mask, value: mark }]));
+        let set_mark = || [Statement::SetMark { mask: facts.mask, value: mark }];
+        rules.extend(senders.into_iter().map(|sender| Rule::new(sender, set_mark())));
     }
     rules
 }
 
-/// Matches the frames of the VIP's router, once that has answered a probe.
-fn is_router(vip: &Vip, routers: &RouterStates) -> Option<Match> {
+/// Whether several routers share the address: by VRRP or CARP (RFC 9568 §7.3), HSRP in its three forms, or GLBP.
+fn is_virtual(mac: Mac) -> bool {
+    matches!(
+        mac,
+        [0, 0, 0x5e, 0, 1 | 2, _]
+            | [0, 0, 0x0c, 0x07, 0xac, _]
+            | [0, 0, 0x0c, 0x9f, 0xf0..=0xff, _]
+            | [0, 0x05, 0x73, 0xa0, 0..=0x0f, _]
+            | [0, 0x07, 0xb4, ..]
+    )
+}
+
+/// Known once the VIP's router has answered a probe.
+fn router_mac(vip: &Vip, routers: &RouterStates) -> Option<Mac> {
     let (_, state) =
         routers.iter().find(|(one, _)| one.interface == vip.interface && Some(one.address) == vip.gateway)?;
-    Some(Match::is(Selector::HardwareSource, Datum::Hardware(state.mac()?)))
+    state.mac()
+}
+
+fn sent_by(mac: Mac) -> Match {
+    Match::is(Selector::HardwareSource, Datum::Hardware(mac))
 }
 
 /// Other sources than the VIP's clients are still checked against the node's own routes.

@@ -11,6 +11,8 @@ const VERDICT_REGISTER: u32 = 0;
 const FIRST_REGISTER: u32 = 8;
 /// `NFT_FIB_RESULT_ADDRTYPE`
 const ADDRESS_TYPE: u32 = 3;
+/// `NFT_FIB_RESULT_OIF`, and `NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF | NFTA_FIB_F_PRESENT`.
+const REVERSE_PATH: (u32, u32) = (1, 0x29);
 /// `NFT_NG_RANDOM`
 const RANDOM: u32 = 1;
 /// `NFT_DYNSET_OP_UPDATE`
@@ -127,6 +129,9 @@ fn write_origin(writer: &mut Writer, origin: Origin, register: Register, store: 
         Origin::AddressType(of) => {
             put(writer, "fib", [register(1), (2, Number(ADDRESS_TYPE)), (3, Number(of))])
         }
+        Origin::ReversePath => {
+            put(writer, "fib", [register(1), (2, Number(REVERSE_PATH.0)), (3, Number(REVERSE_PATH.1))])
+        }
         Origin::Random(modulus) => {
             put(writer, "numgen", [register(1), (2, Number(modulus)), (3, Number(RANDOM))])
         }
@@ -184,6 +189,9 @@ pub(super) fn read(expression: Attributes<'_>) -> Option<Expression> {
             access(origin, 5).filter(|_| (number(6), number(7)) == checksum)?
         }
         "fib" if number(2) == ADDRESS_TYPE => Expression::Load(register(1)?, Origin::AddressType(number(3))),
+        "fib" if (number(2), number(3)) == REVERSE_PATH => {
+            Expression::Load(register(1)?, Origin::ReversePath)
+        }
         "numgen" if (number(3), number(4)) == (RANDOM, 0) => {
             Expression::Load(register(1)?, Origin::Random(number(2)))
         }
