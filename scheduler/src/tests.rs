@@ -8,8 +8,8 @@ mod local_path;
 mod placement;
 mod preemption;
 mod properties;
-mod standby;
 mod sizes;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
