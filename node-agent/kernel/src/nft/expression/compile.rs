@@ -47,7 +47,7 @@ impl Program {
             }
             Test::LocalSource => self.test(SOURCE_TYPE, &LOCAL, negated),
             Test::LocalDestination => self.test(DESTINATION_TYPE, &LOCAL, negated),
-            Test::ReversePath => self.test(Origin::ReversePath, &[u8::from(!negated)], false),
+            Test::ReversePath => self.test(Origin::ReversePath, &[u8::from(!negated), 0, 0, 0], false),
             Test::CtState(states) => self.any_bit(CT_STATE, states.0, negated),
             Test::CtStatus(status) => self.any_bit(CT_STATUS, status.0, negated),
         }

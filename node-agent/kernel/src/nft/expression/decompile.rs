@@ -148,7 +148,7 @@ impl Machine {
             (Held::Loaded(SOURCE_TYPE), Some(kind)) if kind == LOCAL => {
                 self.condition(&[], Test::LocalSource, negated)
             }
-            (Held::Loaded(Origin::ReversePath), Some(&[exists @ (0 | 1)])) => {
+            (Held::Loaded(Origin::ReversePath), Some(&[exists @ (0 | 1), 0, 0, 0])) => {
                 self.condition(&[], Test::ReversePath, negated == (exists == 1))
             }
             (Held::Loaded(DESTINATION_TYPE), Some(kind)) if kind == LOCAL => {
