@@ -55,6 +55,8 @@ FORMATS = {
     "supervisor-protocol": "node-agent/kubelet/runtime/src/protocol.rs",
     "csi-volume": "node-agent/kubelet/plugins/src/csi/store.rs",
     "devices": "node-agent/kubelet/plugins/src/devices/checkpoint.rs",
+    "standby-assignments": "node-agent/kubelet/src/volumes/local_path/standby/groups.rs",
+    "standby-copies": "node-agent/kubelet/src/volumes/local_path/store/standby.rs",
     "kubelet-root": "node-agent/kubelet/src/root.rs",
     "move-archive": "node-agent/kubelet/volume/src/archive/format.rs",
     "gateway-clients": "node-agent/src/gateway_clients/local.rs",

@@ -26,6 +26,7 @@ use crate::table::PodTable;
 use crate::volumes::PodVolumes;
 use crate::volumes::local_path::Store;
 use crate::volumes::local_path::space::Fill;
+use crate::volumes::local_path::standby::Standbys;
 use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.
@@ -37,6 +38,7 @@ pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
     pub(crate) local_volumes: Store,
+    pub(crate) standbys: Standbys,
     /// The claims and directories whose writers were evicted, while the disk is short of space.
     pub(crate) stopped_sources: watch::Sender<BTreeSet<Source>>,
     /// How full the local claims of its pods are, by `NAMESPACE/NAME`.

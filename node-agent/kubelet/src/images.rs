@@ -98,6 +98,17 @@ impl Images {
         Request { image, pull_policy, secrets: &secrets, record: &record }.run(&self.store, &self.args).await
     }
 
+    /// Gets an image for a pod that runs on another node. One that is present is not pulled again, and nothing is recorded.
+    pub(crate) async fn prefetch(
+        &self,
+        image: &str,
+        pull_policy: Option<&str>,
+        secrets: &[Arc<Secret>],
+    ) -> Result<Image, ImageError> {
+        let pull_policy = pull_policy.filter(|policy| *policy == "Never");
+        Request { image, pull_policy, secrets, record: &|_, _, _| () }.run(&self.store, &self.args).await
+    }
+
     pub(crate) fn with_gc_policy(self, gc_policy: GcPolicy) -> Self {
         Self { gc_policy, ..self }
     }

@@ -42,6 +42,7 @@ use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
 use crate::volumes::local_path::Store;
+use crate::volumes::local_path::standby::{self, Standbys};
 use crate::{
     ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, devices, disk, disk_health, shutdown, volumes,
 };
@@ -153,7 +154,7 @@ impl Kubelet {
             }
         };
         let local_path = volumes::local_path::serve(host.client.clone(), host.local_volumes.clone());
-        let local_path = futures::future::join(local_path, self.lookup.backups.recover(&host));
+        let local_path = join3(local_path, self.lookup.backups.recover(&host), standby::run(&host));
         let (images, drain) = (
             host.images.run(shutdown.clone()),
             shutdown::run(
@@ -278,6 +279,7 @@ impl Kubelet {
             stopped_sources: watch::Sender::default(),
             claim_fills: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
+            standbys: Standbys::open(&state_dir, self.config.options.eviction_hard.clone()),
             state_dir,
             context,
         })

@@ -8,8 +8,9 @@
 //!
 //! Nothing polls a container: exits come from the pod's supervisor. Containers outlive the kubelet.
 //!
-//! One agent reaches another only with a ticket for one purpose. A certificate of the cluster's CA would prove that the
-//! caller is an agent, but not what it may read.
+//! One agent reaches another with a ticket for one purpose. A certificate of the cluster's CA would prove that the
+//! caller is an agent, but not what it may read. For the same reason, a volume's node serves a standby only to the one node
+//! that the server has named on its own Node.
 
 mod kubelet;
 mod options;

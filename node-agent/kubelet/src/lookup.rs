@@ -23,13 +23,13 @@ use crate::exposition::Exposition;
 use crate::facts::Inspector;
 use crate::host::Host;
 use crate::log_files;
-use crate::peer::Peers;
+use crate::peer::{self, Peers};
 use crate::pod::{name, namespace, uid};
 use crate::stats::{self, FilesCache, Sample, Sampler, Scope, VolumeSample};
 use crate::streams::{Body, ByteStream, ContainerHandle, Document, PeerConnection, PodLookup, Refusal};
 use crate::table::PodView;
 use crate::volumes::local_path::pull::Pulls;
-use crate::volumes::local_path::{report, transfer};
+use crate::volumes::local_path::{report, standby, transfer};
 
 const JSON: &str = "application/json";
 const PROMETHEUS: &str = "text/plain; version=0.0.4";
@@ -102,6 +102,7 @@ impl Lookup {
             "metrics" => {
                 let (host, mut out) = (self.host()?, Exposition::open_metrics());
                 stats::kubelet(host, &mut out);
+                host.standbys.write_metrics(&mut out);
                 VolumeSample::take(host).await.write(&mut out);
                 (PROMETHEUS, out.finish())
             }
@@ -202,6 +203,9 @@ impl PodLookup for Lookup {
     fn serve_peer(&self, connection: PeerConnection) -> BoxFuture<'_, std::io::Result<()>> {
         Box::pin(async move {
             let host = self.host().map_err(|refusal| std::io::Error::other(refusal.message))?.clone();
+            if peer::is_mutual(&connection.handshake.client_hello()) {
+                return standby::serve(&host, connection).await.map_err(std::io::Error::other);
+            }
             self.peers.serve(connection.handshake, connection.slot, host).await.map_err(std::io::Error::other)
         })
     }

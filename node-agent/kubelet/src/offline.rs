@@ -1,7 +1,7 @@
 //! Which pods may start from their checkpoints, while no server can say whether they still exist. Pure.
 //!
 //! The node may have been off for any time, and its pods may have been replaced. So a pod starts only if a replacement
-//! can run beside it, or cannot run on another node.
+//! can run beside it, or cannot run on another node. A standby copy lets it run there, so its node is asked too.
 //!
 //! Without a server, the agent first restores everything that restricts traffic: policies, the routes of gateways and
 //! required egress. Services and DNS follow, then pods, and VIPs last. A pod also waits if a file that it depends on is
@@ -35,6 +35,10 @@ pub(crate) enum Hold {
     CsiVolume(String),
     #[error("its {0} may have replaced it on another node, and it must not run twice")]
     Replaceable(String),
+    #[error("its standby on {0} may have taken over, and that node has not confirmed otherwise")]
+    Standby(String),
+    #[error("the node's list of standbys is damaged, and one may have taken over")]
+    UnknownStandby,
 }
 
 /// What the node has saved of a pod.

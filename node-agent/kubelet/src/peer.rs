@@ -6,10 +6,13 @@
 //!
 //! The ticket names the one certificate to accept, which the serving agent has made for itself. So neither end asks a
 //! server, and a copy within a home goes on while its line is down. Tickets and key are never stored.
+//!
+//! The two nodes of a standby need no ticket, because they know each other's keys ([`mutual`]).
 
 mod dial;
 mod folder;
 mod link;
+mod mutual;
 mod remote;
 mod rest;
 mod serve;
@@ -26,19 +29,25 @@ use litek8s_daemon::pki::Identity;
 use litek8s_daemon::tls::ServingCertificate;
 use litek8s_protocol::peer::{Grant, Purpose, Ticket};
 use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, WebPkiClientVerifier};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+pub(crate) use dial::Endpoint;
 use folder::Folder;
 pub(crate) use folder::{check_folder, check_room};
 pub(crate) use link::Link;
+pub(crate) use mutual::{Key, is_mutual};
 pub(crate) use remote::RemoteRepository;
-pub(crate) use serve::Backend;
+pub(crate) use serve::{Backend, serve_requests, upgrade};
 pub(crate) use tickets::Membership;
 use tickets::Tickets;
 
 /// The name in a handshake (SNI) that tells an agent from the port's other clients.
-pub(crate) const SERVER_NAME: &str = "peer.litek8s.invalid";
+const SERVER_NAME: &str = "peer.litek8s.invalid";
+/// The same for an agent that shows a [`Key`] instead of a ticket.
+const MUTUAL_NAME: &str = "mutual.peer.litek8s.invalid";
 /// `GET` with any ticket: succeeds unless the ticket has ended, or a request with it has failed at the disk.
 const STATUS_PATH: &str = "/status";
 /// On a Node that is in the mesh.
@@ -86,23 +95,38 @@ impl Peers {
 
 impl Tls {
     fn generate() -> anyhow::Result<Self> {
-        let mut parameters = rcgen::CertificateParams::new([SERVER_NAME.to_owned()])?;
-        // It ends with the process, whatever the two clocks say.
-        parameters.not_before = rcgen::date_time_ymd(1970, 1, 1);
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let identity =
-            Identity { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() };
-        let config =
-            ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-                .with_protocol_versions(&[&rustls::version::TLS13])?
-                .with_no_client_auth()
-                .with_cert_resolver(Arc::new(ServingCertificate::new(&identity)?));
-        Ok(Self { certificate: identity.certificate, config: Arc::new(config) })
+        let identity = self_signed(SERVER_NAME)?;
+        let config = server_config(&identity, WebPkiClientVerifier::no_client_auth())?;
+        Ok(Self { certificate: identity.certificate, config })
     }
 }
 
+/// Its peers know it exactly, so it is valid whatever the two clocks say.
+fn self_signed(name: &str) -> anyhow::Result<Identity> {
+    let mut parameters = rcgen::CertificateParams::new([name.to_owned()])?;
+    parameters.not_before = rcgen::date_time_ymd(1970, 1, 1);
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    Ok(Identity { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() })
+}
+
+fn server_config(
+    identity: &Identity,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> anyhow::Result<Arc<ServerConfig>> {
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(Arc::new(ServingCertificate::new(identity)?));
+    Ok(Arc::new(config))
+}
+
+/// Whether a connection to the kubelet's port is from another agent.
+pub(crate) fn is_peer(hello: &ClientHello<'_>) -> bool {
+    hello.server_name() == Some(SERVER_NAME) || is_mutual(hello)
+}
+
 /// Where a node's port is, if it is open. The mesh comes first: it leads behind NAT, and passes the host's firewall.
-fn addresses(node: &Node) -> Option<Vec<SocketAddr>> {
+pub(crate) fn addresses(node: &Node) -> Option<Vec<SocketAddr>> {
     let status = node.status.as_ref()?;
     let port = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
     let port = u16::try_from(port).ok().filter(|port| *port != 0)?;

@@ -1,6 +1,6 @@
 //! The kubelet's port, at which Prometheus and metrics-server read a node. It serves them nothing that changes the node or
 //! enters a container: those requests come only over the connection that the agent dials. The agents of other nodes,
-//! which have tickets, are passed on before the handshake.
+//! which have tickets or keys, are passed on before the handshake.
 //!
 //! ```text
 //! source address ─► limits ─► TLS ─► authentication, authorization (by a server) ─► the paths of `streams`
@@ -128,7 +128,7 @@ impl Port {
     async fn requests(self: Arc<Self>, stream: TcpStream, slot: Arc<Slot>) -> anyhow::Result<()> {
         socket::tune_client(&stream)?;
         let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-        if handshake.client_hello().server_name() == Some(crate::peer::SERVER_NAME) {
+        if crate::peer::is_peer(&handshake.client_hello()) {
             return Ok(self.services.containers.serve_peer(PeerConnection { handshake, slot }).await?);
         }
         let stream = handshake.into_stream(self.certificate.acceptor().await?.config().clone()).await;

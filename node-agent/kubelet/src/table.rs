@@ -1,6 +1,6 @@
 //! The pods of the node as their workers last saw them, for those that only look: admission, streams, statistics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -10,6 +10,7 @@ use litek8s_pod_worker::Event;
 use litek8s_runtime::{ContainerId, Sandbox};
 use tokio::sync::{mpsc, watch};
 
+use crate::freeze_lock::claims_of;
 use crate::pod::{name, namespace, uid};
 use crate::volumes::PodVolumes;
 
@@ -79,6 +80,13 @@ impl PodTable {
 
     pub(crate) fn all(&self) -> Vec<Arc<PodView>> {
         self.0.borrow().values().cloned().collect()
+    }
+
+    /// The pods that may still write to one of `claims`, which are named `NAMESPACE/NAME`.
+    pub(crate) fn users(&self, claims: &BTreeSet<String>) -> Vec<Arc<PodView>> {
+        let mut pods = self.all();
+        pods.retain(|view| !view.progress.finished && !claims_of(&view.pod).is_disjoint(claims));
+        pods
     }
 
     /// The pods that are to run, for `litek8s doctor`.

@@ -49,7 +49,8 @@ pub(crate) struct Desired {
     pub(crate) source: Source,
 }
 
-/// The unpublishing of CSI volumes. As upstream, a pod's deletion waits for it, and its last phase does not.
+/// The unpublishing of CSI volumes, and the handover to a standby. As upstream, a pod's deletion waits for it, and its last
+/// phase does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Release {
     NotDue,

@@ -6,10 +6,12 @@
 //! - `Lease`, `LeaseAndWatchdog`: The pod's fence is in force, without or with a watchdog.
 //! - `LeaseExpired`: The node killed the fenced pod, because it could not renew its lease.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -22,12 +24,13 @@ use litek8s_runtime::{BootTime, Lease, RuntimeError, Sandbox};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::obstacle::{Obstacle, shared_paths};
+use super::obstacle::{Obstacle, local_claims, shared_paths};
 use super::release::release_volumes;
 use super::{Input, Output, Permit};
 use crate::fence_renewals::{Renewal, Subscription};
 use crate::host::Host;
 use crate::pod::{Source, name, namespace, uid};
+use crate::volumes::local_path::standby;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a pod that waits for a server is checked for volumes to release. An agent that has just started gives its
@@ -47,6 +50,8 @@ pub(super) struct Holder {
     has_expired: bool,
     /// What to flush at the end of a lease. `None` until the volumes are set up.
     paths: Option<Result<Vec<PathBuf>, Obstacle>>,
+    /// The volumes that need a standby, which may come and go while the pod runs. `None` until the volumes are set up.
+    local_claims: Option<BTreeMap<String, String>>,
     /// Why this sandbox could get no fence. The next one may.
     refusal: Option<(Sandbox, Obstacle)>,
     /// The newest resourceVersion at which the pod is known to have existed. A checkpoint has none.
@@ -69,6 +74,7 @@ impl Holder {
             lease,
             has_expired: false,
             paths,
+            local_claims: None,
             refusal,
             revision,
             not_before,
@@ -82,6 +88,7 @@ impl Holder {
         let mut release = interval_at(Instant::now() + RELEASE_INTERVAL, RELEASE_INTERVAL);
         release.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_release_due = false;
+        let mut standbys = self.host.standbys.changes();
         loop {
             self.revision = self.revision.or_else(|| self.input.pod.resource_version()?.parse().ok());
             self.input = inputs.borrow_and_update().clone();
@@ -100,10 +107,10 @@ impl Holder {
             }
             let may_release = self.is_waiting() && self.input.volumes.has_attached();
             tokio::select! {
-                Ok(()) = inputs.changed() => {}
+                changed = inputs.changed() => if changed.is_err() { return },
+                Ok(()) = standbys.changed() => {}
                 Some(_) = OptionFuture::from(self.renewals.as_mut().map(Subscription::changed)) => {}
                 _ = release.tick(), if may_release => is_release_due = true,
-                else => return,
             }
         }
     }
@@ -179,8 +186,21 @@ impl Holder {
         if self.input.has_volumes && self.paths.is_none() && !self.input.has_lease() {
             self.paths = Some(shared_paths(&self.host, &self.input.pod, &self.input.volumes).await);
         }
+        if self.input.has_volumes && self.local_claims.is_none() {
+            let saved = self.input.volumes.objects().persistent_volumes();
+            let saved = if self.input.has_lease() { saved.now_or_never() } else { Some(saved.await) };
+            self.local_claims = saved.map(|saved| local_claims(&self.input.pod, &saved));
+        }
+        let without_standby = || {
+            let mut claims = self.local_claims.iter().flatten();
+            let (name, _) = claims.find(|(_, volume)| !standby::may_fail_over(&self.host, volume))?;
+            Some(Obstacle::LocalClaim(name.clone()))
+        };
         let of_volumes = || self.paths.as_ref()?.as_ref().err().cloned();
-        Obstacle::of_metadata(&self.input.pod).or_else(of_volumes).or_else(|| Some(self.refusal.clone()?.1))
+        Obstacle::of_metadata(&self.input.pod)
+            .or_else(without_standby)
+            .or_else(of_volumes)
+            .or_else(|| Some(self.refusal.clone()?.1))
     }
 
     /// The node's Lease names a released pod only while that exists, and a restore loses pods without any release. So

@@ -2,7 +2,8 @@
 //!
 //! # Reasons: Pods
 //!
-//! - `LocalVolume`: The pod is not fenced, because it has data that exists only on this node.
+//! - `LocalVolume`: The pod is not fenced, because it has data that exists only on this node, or whose standby copy has no
+//!   `litek8s.dev/standby-max-loss`.
 //! - `VolumeNotDetachable`: The pod is not fenced, because a block device's driver has `attachRequired: false`.
 //! - `NotReplaceable`: The pod is not fenced, because it has no controller or belongs to a DaemonSet.
 //! - `SupervisorTooOld`: The pod was started by a release without fencing.
@@ -17,6 +18,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kube::ResourceExt;
 use litek8s_daemon::mountinfo::{self, Mount};
 use litek8s_protocol::fence::{ANNOTATION_FENCE, is_replaceable};
+use litek8s_protocol::local_path;
+use litek8s_protocol::local_path::standby::MAX_LOSS;
 
 use crate::host::Host;
 use crate::offline::names_one_node;
@@ -33,7 +36,8 @@ pub(super) enum Obstacle {
     #[error("no controller would replace the pod on another node: use a Deployment or a StatefulSet")]
     NotReplaceable,
     #[error(
-        "volume {0:?} is only on this node: failover needs NFS, or CSI storage that other nodes can reach"
+        "volume {0:?} is only on this node: failover needs NFS, CSI storage that other nodes can reach, or a \
+         standby copy with the PVC annotation {MAX_LOSS}"
     )]
     LocalClaim(String),
     #[error(
@@ -95,13 +99,26 @@ pub(super) async fn shared_paths(
     Ok(paths)
 }
 
-/// An ephemeral or inline volume ends with its pod, and does not matter.
+/// The PersistentVolumes of `pod` that only a standby copy could hand to its replacement, by the name of the pod's volume.
+pub(super) fn local_claims(
+    pod: &Pod,
+    persistent: &BTreeMap<String, Arc<PersistentVolume>>,
+) -> BTreeMap<String, String> {
+    let claims = used_volumes(pod).filter(|volume| volume.persistent_volume_claim.is_some());
+    claims
+        .filter_map(|volume| Some((volume.name.clone(), persistent.get(&volume.name)?)))
+        .filter(|(_, found)| found.annotations().contains_key(local_path::NODE))
+        .map(|(name, found)| (name, found.name_any()))
+        .collect()
+}
+
+/// Without the [`local_claims`]. An ephemeral or inline volume ends with its pod, and does not matter.
 fn shared_volumes<'a>(
     pod: &'a Pod,
     persistent: &BTreeMap<String, Arc<PersistentVolume>>,
 ) -> Result<Vec<&'a str>, Obstacle> {
-    let mut shared = Vec::new();
-    for volume in used_volumes(pod) {
+    let (mut shared, local) = (Vec::new(), local_claims(pod, persistent));
+    for volume in used_volumes(pod).filter(|volume| !local.contains_key(&volume.name)) {
         let (name, is_claim) = (&volume.name, volume.persistent_volume_claim.is_some());
         let spec = persistent.get(name).and_then(|found| found.spec.as_ref());
         let nodes = spec.and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
@@ -169,6 +186,17 @@ mod tests {
                 "{volume} {spec}"
             );
         }
+    }
+
+    #[test]
+    fn a_claim_of_local_path_is_left_to_its_standby() {
+        let container = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/data"}]});
+        let pod =
+            pod(json!({"volumes": [{"name": "v", "persistentVolumeClaim": {}}], "containers": [container]}));
+        let metadata = json!({"name": "pvc-1", "annotations": {local_path::NODE: "a"}});
+        let persistent = parse(json!({"v": {"metadata": metadata, "spec": {"local": {}}}}));
+        assert_eq!(shared_volumes(&pod, &persistent), Ok(vec![]));
+        assert_eq!(local_claims(&pod, &persistent), [("v".to_owned(), "pvc-1".to_owned())].into());
     }
 
     #[test]

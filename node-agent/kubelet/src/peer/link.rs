@@ -1,4 +1,4 @@
-//! The connection of a move, which blocks: the thread that has the disk also encrypts, so a copy takes no time from
+//! The connection of a move or a standby, which blocks: the thread that has the disk also encrypts, so a copy takes no time from
 //! the agent's runtime.
 
 use std::cell::{Cell, RefCell};
@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::{Buf, Bytes};
-use http::Request;
 use http::header::{CONNECTION, UPGRADE};
+use http::{Request, Response};
+use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use litek8s_protocol::peer::Ticket;
@@ -41,7 +42,12 @@ impl Link {
     /// The target's end.
     pub(crate) async fn connect(ticket: &Ticket) -> anyhow::Result<Self> {
         let request = Request::get("/").header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
-        Self::new(hyper::upgrade::on(dial::request(ticket, request).await?).await?, SOURCE_TIMEOUT)
+        Self::upgraded(dial::request(ticket, request).await?).await
+    }
+
+    /// The same, from the answer to a request for an upgrade.
+    pub(crate) async fn upgraded(response: Response<Incoming>) -> anyhow::Result<Self> {
+        Self::new(hyper::upgrade::on(response).await?, SOURCE_TIMEOUT)
     }
 
     /// The source's end.

@@ -61,17 +61,7 @@ impl Peers {
         let connection = Arc::new(Connection { slot, socket, ticket: Mutex::default() });
         tokio::spawn(close_at_departure(Arc::downgrade(&connection), backend.clone()));
         let (connection, backend) = (&connection, &backend);
-        let service = service_fn(move |request| async move {
-            Ok::<_, Infallible>(
-                self.answer(request, connection, backend).await.unwrap_or_else(Response::from),
-            )
-        });
-        let connection = hyper::server::conn::http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
-            .max_buf_size(MAX_BUFFER)
-            .serve_connection(TokioIo::new(stream), service);
-        Ok(connection.with_upgrades().await?)
+        serve_requests(stream, move |request| self.answer(request, connection, backend)).await
     }
 
     async fn answer(
@@ -100,9 +90,14 @@ impl Peers {
             && request.headers().get(UPGRADE).is_some_and(|it| it == link::PROTOCOL)
         {
             let (connection, backend) = (connection.clone(), backend.clone());
-            Ok(upgrade(request, move |link| {
-                backend.send_volume(&path, &claim, &ticket.grant.holder, &link);
-                drop(connection);
+            Ok(upgrade(request, link::PROTOCOL, move |link| {
+                // The agent's exit would wait for one of the runtime's threads.
+                let thread = std::thread::Builder::new().name("volume-move".to_owned());
+                let send = move || {
+                    backend.send_volume(&path, &claim, &ticket.grant.holder, &link);
+                    drop(connection);
+                };
+                Ok(thread.spawn(send).map(drop)?)
             }))
         } else {
             Err(Refusal::new(StatusCode::FORBIDDEN, "the ticket is for something else"))
@@ -123,6 +118,23 @@ impl Peers {
             }
         }
     }
+}
+
+/// Answers the requests of a connection until it ends, or is upgraded.
+pub(crate) async fn serve_requests<F: Future<Output = Result<Response<Body>, Refusal>>>(
+    stream: TlsStream<TcpStream>,
+    answer: impl Fn(Request<Incoming>) -> F,
+) -> anyhow::Result<()> {
+    let service = service_fn(move |request| {
+        let answered = answer(request);
+        async move { Ok::<_, Infallible>(answered.await.unwrap_or_else(Response::from)) }
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(MAX_BUFFER)
+        .serve_connection(TokioIo::new(stream), service);
+    Ok(connection.with_upgrades().await?)
 }
 
 /// Closes a connection when the holder of its ticket leaves the cluster.
@@ -146,11 +158,15 @@ fn password(headers: &HeaderMap) -> Option<String> {
     Some(text.split_once(':')?.1.to_owned())
 }
 
-/// Gives the connection to a thread of its own. The agent's exit would wait for one of the runtime's.
-fn upgrade(request: Request<Incoming>, work: impl FnOnce(Link) + Send + 'static) -> Response<Body> {
+/// Switches to `protocol`. Once this answer is sent, `take` gets the connection.
+pub(crate) fn upgrade(
+    request: Request<Incoming>,
+    protocol: &'static str,
+    take: impl FnOnce(Link) -> anyhow::Result<()> + Send + 'static,
+) -> Response<Body> {
     let start = async move {
-        let link = Link::accept(hyper::upgrade::on(request).await?)?;
-        anyhow::Ok(std::thread::Builder::new().name("volume-move".to_owned()).spawn(move || work(link))?)
+        let upgraded = hyper::upgrade::on(request).await?;
+        take(Link::accept(upgraded)?)
     };
     tokio::spawn(async move {
         if let Err(error) = start.await {
@@ -160,6 +176,6 @@ fn upgrade(request: Request<Incoming>, work: impl FnOnce(Link) + Send + 'static)
     let mut response = Response::default();
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    response.headers_mut().insert(UPGRADE, HeaderValue::from_static(link::PROTOCOL));
+    response.headers_mut().insert(UPGRADE, HeaderValue::from_static(protocol));
     response
 }

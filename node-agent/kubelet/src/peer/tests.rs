@@ -162,14 +162,7 @@ async fn a_ticket_serves_one_purpose_of_a_member_at_one_agent() {
     assert_eq!(code(&changed, "GET /status", 0, "").await, 401);
 
     (changed.token, changed.addresses) = (ticket.token, of_former.addresses);
-    assert!(
-        Link::connect(&changed)
-            .await
-            .err()
-            .unwrap()
-            .to_string()
-            .contains("does not match the transfer's ticket")
-    );
+    assert!(Link::connect(&changed).await.err().unwrap().to_string().contains("is not the expected one"));
     changed.addresses.extend(ticket.addresses);
     let link = Link::connect(&changed).await.unwrap();
     let read = move || {

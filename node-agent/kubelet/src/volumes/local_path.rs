@@ -7,6 +7,7 @@ pub(crate) mod pull;
 pub(crate) mod report;
 pub(crate) mod restore;
 pub(crate) mod space;
+pub(crate) mod standby;
 mod store;
 pub(crate) mod transfer;
 mod trash;
@@ -118,11 +119,14 @@ async fn follow_node(client: Client, store: &Store, deleted: &Notify) {
 async fn reconcile(client: &Client, node: &Node, store: &Store) -> bool {
     let (name, observed, store) = (node.name_any(), node.annotations().clone(), store.clone());
     let (changes, complete) = blocking(move || answer(&name, &observed, &store)).await;
-    (changes.is_empty() || annotate(client, changes).await) && complete
+    annotate(client, changes).await && complete
 }
 
-/// Sets or removes annotations of the node's own Node, and says whether that succeeded.
+/// Sets or removes annotations of the own Node, and says whether that succeeded.
 async fn annotate(client: &Client, changes: BTreeMap<String, Option<String>>) -> bool {
+    if changes.is_empty() {
+        return true;
+    }
     let patch = Patch::Merge(json!({"metadata": {"annotations": changes}}));
     let (nodes, name, parameters) =
         (Api::<Node>::all(client.kube()), client.node_name(), PatchParams::default());

@@ -16,6 +16,7 @@ use super::{Release, Worker};
 use crate::config::stop_signal;
 use crate::fence::Fence;
 use crate::pod::uid;
+use crate::volumes::local_path::standby;
 
 /// The result of a task.
 pub(super) enum Done {
@@ -158,13 +159,17 @@ impl Worker {
             return;
         }
         let (pod, volumes) = (self.desired.pod.clone(), self.volumes.clone());
-        if !self.host.csi_pods().contains(uid(&pod)) {
+        let (host, has_csi) = (self.host.clone(), self.host.csi_pods().contains(uid(&pod)));
+        let is_drained = standby::is_drained(&host, &pod);
+        if !has_csi && !is_drained {
             self.release = Release::Done;
             return;
         }
         self.release = Release::InFlight;
         self.spawn(None, async move {
-            volumes.release(|error| volumes.warn(&pod, error)).await;
+            let release = has_csi.then(|| volumes.release(|error| volumes.warn(&pod, error)));
+            let handover = is_drained.then(|| standby::finish_handover(&host, &pod));
+            tokio::join!(OptionFuture::from(release), OptionFuture::from(handover));
             Done::Released
         });
     }

@@ -29,6 +29,7 @@ use crate::log_files;
 use crate::pod::qos::container_resources;
 use crate::pod::{PodContext, field_path, name, uid};
 use crate::probe::Target;
+use crate::volumes::local_path::standby;
 use crate::volumes::{self, PodVolumes};
 
 /// The exit code of a container whose program could not be started.
@@ -77,6 +78,9 @@ impl Operations {
         let free = self.earlier.check(&self.pod, &self.volumes, &self.host.table).await;
         let free = free.and_then(|()| check_not_stopped(&self.pod, &self.host.stopped_sources.borrow()));
         free.map_err(|error| Failure::new(error.reason, error.message))?;
+        if let Some(message) = standby::mount_refusal(&self.host, &self.pod) {
+            return Err(Failure::new(MOUNT_ERROR, message));
+        }
         self.volumes.set_shared(shared_volumes(&self.pod, &self.host.table));
         let ready = self.volumes.setup(&self.pod, &self.context, &images).await;
         ready.map_err(|error| Failure::new(error.reason, error.message))

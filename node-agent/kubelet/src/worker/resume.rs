@@ -7,7 +7,8 @@ use litek8s_image::Image;
 use tokio::sync::watch;
 
 use super::{Desired, Source, Worker};
-use crate::offline::SavedPod;
+use crate::offline::{Hold, SavedPod};
+use crate::volumes::local_path::standby;
 
 /// How long a server that answers may take to list the pods.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,14 +29,19 @@ impl Worker {
         }
         let persistent_volumes = &self.volumes.objects().persistent_volumes().await;
         let saved = SavedPod { pod: &self.desired.pod, preassigned: self.preassigned, persistent_volumes };
-        self.hold = saved.hold(client.node_name());
+        let (host, pod) = (self.host.clone(), self.desired.pod.clone());
+        let has_claims = !persistent_volumes.is_empty();
+        self.hold =
+            saved.hold(client.node_name()).or_else(|| standby::hold(&host, &pod).filter(|_| has_claims));
         let Some(reason) = &self.hold else { return };
         tracing::info!(pod = self.name(), %reason, "the pod waits for a server");
         // A fenced pod gives up its volumes meanwhile.
         self.update_fence();
         self.publish(&self.status.clone().unwrap_or_default());
+        let needs_standby = matches!(self.hold, Some(Hold::Standby(_)));
         while !self.state.is_terminating() {
             tokio::select! {
+                () = standby::confirmed(&host, &pod), if needs_standby => break,
                 _ = desired.changed() => break,
                 Some(event) = self.events.1.recv() => self.handle(event),
             }

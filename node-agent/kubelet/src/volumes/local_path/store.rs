@@ -11,6 +11,7 @@ mod linked;
 mod lost;
 mod partial;
 mod restored;
+mod standby;
 mod uptime;
 mod workspace;
 
@@ -34,6 +35,7 @@ use tokio::sync::Notify;
 use super::trash;
 use crate::disk::{absent, entries};
 pub(super) use partial::Partial;
+pub(super) use standby::{Found, Label, Place, StandbyCopies};
 use uptime::Uptime;
 
 const RECORDS: &str = "volumes";
@@ -220,12 +222,17 @@ impl Store {
 
     /// Fails if a folder's disk is missing. A folder that has held a volume has a trash directory.
     fn check_disk(&self, folder: &Path) -> anyhow::Result<()> {
+        self.check_disk_of(folder, false)
+    }
+
+    /// The same for a folder that may have had a standby, which has no record of a volume.
+    fn check_disk_of(&self, folder: &Path, had_standby: bool) -> anyhow::Result<()> {
         check_mounted(folder)?;
         let trash = trash::directory(folder);
         ensure!(
             trash.is_dir()
                 || self.found().iter().any(|(_, path)| folder_of(path) == folder)
-                || !self.used_folders().contains(folder),
+                || !(had_standby || self.used_folders().contains(folder)),
             "the disk of {} is missing: mount it; if it is lost, `mkdir -p {}` allows new volumes there",
             folder.display(),
             trash.display()

@@ -1,0 +1,267 @@
+//! What a target says about its copies: in its Lease, whenever that changes, and as a metric.
+//!
+//! # Metrics: The kubelet port
+//!
+//! - `litek8s_standby_age_seconds`: On the node of a PVC's standby copy: for how long the volume has had writes that the copy
+//!   may lack. It is 0 while nothing changes, and absent until the first copy is complete.
+//! - `litek8s_standby_pause_seconds_total`: On the node of a PVC's volume: how long its pods were paused for the standby copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use litek8s_client::{Backoff, Client, FIELD_MANAGER};
+use litek8s_command::output::describe_size;
+use litek8s_protocol::fence::LEASE_NAMESPACE;
+use litek8s_protocol::local_path::standby::node::{Member, REPORTS, Report, Step};
+use litek8s_volume::archive::Counters;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::Standbys;
+use super::pace::IDLE_INTERVAL;
+use crate::exposition::{Exposition, Labels};
+use crate::host::Host;
+use crate::objects::REQUEST_TIMEOUT;
+use crate::volumes::local_path::store::Label;
+
+/// For how long an idle round shows that nothing has changed.
+const IDLE_TIMEOUT: Duration = IDLE_INTERVAL.saturating_mul(2);
+/// A standby whose rounds are further apart is behind.
+const MAX_GAP: Duration = Duration::from_secs(45);
+/// A failure that passes within this time, such as the restart of an agent, is not reported.
+const FAILURE_DELAY: Duration = Duration::from_secs(5);
+/// A round that takes longer reports its progress, this often.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
+/// How often the reports are compared with the time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the first report waits for a disk.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
+
+/// What a target knows of one group.
+#[derive(Clone, Default)]
+pub(super) struct Kept {
+    /// Whether the disk has been read.
+    pub(super) is_loaded: bool,
+    pub(super) label: Label,
+    pub(super) moment: Option<Timestamp>,
+    pub(super) done: Option<Step>,
+    /// The text of the handover whose last round the copies have.
+    pub(super) last: Option<String>,
+    pub(super) link: Option<LinkState>,
+    /// Since when it has kept failing, and the latest cause.
+    pub(super) failure: Option<(Instant, String)>,
+    pub(super) missing_image: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct LinkState {
+    /// The end of its last round, or else its beginning.
+    pub(super) since: Instant,
+    /// The time between its last two rounds.
+    pub(super) gap: Duration,
+    /// The first moment since which every round has been idle.
+    pub(super) idle_since: Option<Timestamp>,
+    /// Why the source runs no round.
+    pub(super) cause: Option<String>,
+    pub(super) counters: Arc<Counters>,
+    /// A sample of the counters, so that the report does not change with every byte: its time, and its text.
+    pub(super) progress: Option<(Instant, String)>,
+}
+
+impl LinkState {
+    pub(super) fn new(now: Instant, counters: Arc<Counters>) -> Self {
+        Self { since: now, gap: Duration::ZERO, idle_since: None, cause: None, counters, progress: None }
+    }
+
+    fn sample(&mut self, now: Instant) {
+        if now >= self.progress.as_ref().map_or(self.since, |(time, _)| *time) + PROGRESS_INTERVAL {
+            let Counters { total, copied, verified, received } = &*self.counters;
+            let [total, copied, verified, received] =
+                [total, copied, verified, received].map(|it| it.load(Ordering::Relaxed));
+            // Exact, because the server takes a switch back whose report stands still.
+            let (done, total) = (verified + copied.max(received), describe_size(total));
+            self.progress =
+                Some((now, format!("{done} bytes were copied or compared, and the volumes have {total}")));
+        }
+    }
+}
+
+impl Kept {
+    fn report(&self, now: Instant) -> Report {
+        let link = self.link.as_ref();
+        let silence = link.map(|link| now - link.since);
+        let idle_since =
+            link.filter(|it| it.cause.is_none() && silence < Some(IDLE_TIMEOUT)).and_then(|it| it.idle_since);
+        // A link that has lasted has got past the cause, even if its first round is long.
+        let failed_until = link.map_or(now, |link| link.since);
+        let failure = self
+            .failure
+            .as_ref()
+            .filter(|(since, _)| failed_until - *since >= FAILURE_DELAY && silence < Some(MAX_GAP));
+        let progress = link.and_then(|link| Some(link.progress.as_ref()?.1.clone()));
+        let delay = link.filter(|link| link.gap.max(now - link.since) > MAX_GAP).and_then(|link| {
+            let slow =
+                "a round takes long, because the volume changes faster than the link or a disk can follow";
+            let slow = progress.as_ref().map_or(slow.to_owned(), |progress| format!("{slow}; {progress}"));
+            link.cause.clone().or(self.moment.map(|_| slow))
+        });
+        let behind = failure.map(|(_, cause)| cause.clone()).or(delay);
+        let progress = progress.filter(|_| link.is_some_and(|link| link.cause.is_none()));
+        Report {
+            source: self.label.source.clone(),
+            volumes: self
+                .label
+                .volumes
+                .iter()
+                .map(|member| (member.name.clone(), member.generation))
+                .collect(),
+            moment: idle_since.or(self.moment),
+            is_idle: idle_since.is_some(),
+            is_behind: behind.is_some(),
+            message: behind.or(progress).or(self.missing_image.clone()).unwrap_or_default(),
+            done: self.done.clone(),
+        }
+    }
+}
+
+impl Standbys {
+    fn reports(&self) -> BTreeMap<String, Report> {
+        let now = Instant::now();
+        self.kept.send_if_modified(|all| {
+            all.values_mut().filter_map(|kept| kept.link.as_mut()).for_each(|link| link.sample(now));
+            false
+        });
+        self.kept.borrow().iter().map(|(group, kept)| (group.clone(), kept.report(now))).collect()
+    }
+
+    /// Its part of `/metrics`.
+    pub(crate) fn write_metrics(&self, out: &mut Exposition) {
+        let labels = |member: &Member| {
+            let (namespace, name) = member.claim.split_once('/').unwrap_or_default();
+            Labels::of(&[("namespace", namespace), ("persistentvolumeclaim", name)])
+        };
+        let (mut ages, mut pauses) = (BTreeMap::new(), BTreeMap::new());
+        for kept in self.kept.borrow().values().filter(|kept| kept.done.is_none()) {
+            let Report { moment: Some(moment), is_idle, .. } = kept.report(Instant::now()) else { continue };
+            let age =
+                if is_idle { 0.0 } else { Timestamp::now().duration_since(moment).as_secs_f64().max(0.0) };
+            ages.extend(kept.label.volumes.iter().map(|member| (labels(member), age)));
+        }
+        for sent in self.sent.borrow().values() {
+            pauses.extend(
+                sent.group.assignment.volumes.iter().map(|it| (labels(it), sent.paused.as_secs_f64())),
+            );
+        }
+        out.family("litek8s_standby_age_seconds", &ages);
+        out.family("litek8s_standby_pause_seconds_total", &pauses);
+    }
+}
+
+/// Keeps the reports in the node's Lease. Never returns.
+pub(super) async fn publish(host: &Host) {
+    let mut kept = host.standbys.kept.subscribe();
+    let loaded = async { drop(kept.wait_for(|all| all.values().all(|it| it.is_loaded)).await) };
+    timeout(LOAD_TIMEOUT, loaded).await.ok();
+    // Each session writes them anew, because the server may have been restored.
+    host.client.each_session(|_| keep_written(host)).await;
+}
+
+async fn keep_written(host: &Host) {
+    let (mut kept, mut node) = (host.standbys.kept.subscribe(), host.client.node());
+    let (mut backoff, mut written, mut is_failing) = (BACKOFF, None, false);
+    loop {
+        // A new Node has a new Lease.
+        let uid = node.borrow_and_update().as_ref().and_then(|node| node.uid());
+        let current = (uid, host.standbys.reports());
+        if current.0.is_some() && written.as_ref() != Some(&current) {
+            if let Err(error) = write(&host.client, &current.1).await {
+                if !current.1.is_empty() && !std::mem::replace(&mut is_failing, true) {
+                    tracing::warn!(%error, retry = true, "failed to report the node's standbys, retrying");
+                }
+                // It may have been stored all the same.
+                written = None;
+                sleep(backoff.next_delay()).await;
+                continue;
+            }
+            (backoff, is_failing) = (BACKOFF, false);
+        }
+        let is_timed = kept.borrow().values().any(|kept| kept.link.is_some() || kept.failure.is_some());
+        written = Some(current);
+        tokio::select! {
+            _ = kept.changed() => {}
+            _ = node.changed() => {}
+            () = sleep(CHECK_INTERVAL), if is_timed => {}
+        }
+    }
+}
+
+async fn write(client: &Client, reports: &BTreeMap<String, Report>) -> anyhow::Result<()> {
+    let text = (!reports.is_empty()).then(|| json!(reports).to_string());
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {REPORTS: text}}}));
+    let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+    let leases = Api::<Lease>::namespaced(client.kube(), LEASE_NAMESPACE);
+    timeout(REQUEST_TIMEOUT, leases.patch(client.node_name(), &params, &patch)).await??;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Option<Timestamp> {
+        Timestamp::from_second(second).ok()
+    }
+
+    fn following(now: Instant) -> Kept {
+        Kept { moment: at(100), link: Some(LinkState::new(now, Arc::default())), ..Kept::default() }
+    }
+
+    #[test]
+    fn an_idle_standby_repeats_its_report_until_the_source_falls_silent() {
+        let now = Instant::now();
+        let mut kept = following(now);
+        kept.link.as_mut().unwrap().idle_since = at(20);
+        let seen = |kept: &Kept, after| {
+            let report = kept.report(now + after);
+            (report.moment, report.is_idle, report.is_behind)
+        };
+        assert_eq!(seen(&kept, IDLE_INTERVAL), (at(20), true, false));
+        assert_eq!(seen(&kept, IDLE_TIMEOUT), (at(100), false, false));
+        assert_eq!(seen(&kept, MAX_GAP * 2), (at(100), false, true));
+        kept.link = None;
+        assert_eq!(seen(&kept, Duration::ZERO), (at(100), false, false));
+    }
+
+    #[test]
+    fn a_standby_is_behind_when_rounds_keep_failing_or_are_far_apart() {
+        let now = Instant::now();
+        let failing =
+            Kept { link: None, failure: Some((now, "the disk is full".to_owned())), ..following(now) };
+        assert!(!failing.report(now).is_behind);
+        assert_eq!(failing.report(now + FAILURE_DELAY).message, "the disk is full");
+
+        let mut slow = following(now);
+        slow.link.as_mut().unwrap().gap = MAX_GAP * 2;
+        assert!(slow.report(now).is_behind);
+        slow.link.as_mut().unwrap().cause = Some("the pause".to_owned());
+        assert_eq!(slow.report(now).message, "the pause");
+    }
+
+    #[test]
+    fn a_long_first_copy_shows_its_progress_and_is_not_behind() {
+        let now = Instant::now();
+        let mut kept = Kept { moment: None, ..following(now) };
+        let link = kept.link.as_mut().unwrap();
+        link.counters.received.store(7, Ordering::Relaxed);
+        link.sample(now + MAX_GAP * 2);
+        let report = kept.report(now + MAX_GAP * 2);
+        assert!(report.message.starts_with("7 bytes") && !report.is_behind && report.moment.is_none());
+    }
+}
