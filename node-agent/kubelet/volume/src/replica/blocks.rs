@@ -1,22 +1,22 @@
 //! Reads a file in chunks, and tells by hashes which of their blocks have changed.
 //!
-//! A file with one changed block is read whole while its application is stopped, so the hash sets the pause. It is GMAC
-//! (NIST SP 800-38D), several times as fast as SHA-256. With one nonce that is no MAC but a universal hash: two blocks
-//! collide with a chance below 2⁻¹¹⁷, since their writer sees neither the connection's random key nor any hash.
+//! A file with one changed block is read whole while its application is stopped, so the hash sets the pause. It is NH, the
+//! universal hash of UMAC (Black et al., CRYPTO 1999), with words of 64 bits as in VMAC. It needs one multiplication for 16
+//! bytes, and no special instruction. Two blocks collide with a chance of at most 2⁻⁶⁴, since their writer sees neither the
+//! connection's random key nor any hash.
 
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
 use super::record::{Chunk, Data, invalid};
 use crate::archive::format::Extent;
 
-pub(super) const KEY_LENGTH: usize = 16;
+pub(super) const KEY_LENGTH: usize = BLOCK;
 /// The bytes of one read.
 pub(super) const CHUNK: u64 = 256 << 10;
 /// The bytes for one hash: a page of PostgreSQL. It makes an index a five-hundredth of its tree.
@@ -26,11 +26,27 @@ const PAGE: usize = 4096;
 const HASH: usize = 16;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
-pub(super) struct Key(LessSafeKey);
+/// Two words for each two of a block.
+pub(super) struct Key(Vec<(u64, u64)>);
 
 impl Key {
     pub(super) fn new(key: &[u8]) -> io::Result<Self> {
-        Ok(Self(LessSafeKey::new(UnboundKey::new(&AES_128_GCM, key).map_err(|_| invalid())?)))
+        let words = key.as_chunks().0.as_chunks().0.iter();
+        let key =
+            Self(words.map(|[one, other]| (u64::from_le_bytes(*one), u64::from_le_bytes(*other))).collect());
+        if key.0.len() * 16 == KEY_LENGTH { Ok(key) } else { Err(invalid()) }
+    }
+
+    fn hash(&self, block: &[u8]) -> [u8; HASH] {
+        let (mut words, mut key, mut sum) = (block.as_chunks().0, self.0.as_slice(), 0_u128);
+        // Iterators would make an unoptimised build several times as slow.
+        while let ([one, other, more_words @ ..], [(first, second), more_key @ ..]) = (words, key) {
+            let one = u64::from_le_bytes(*one).wrapping_add(*first) as u128;
+            let other = u64::from_le_bytes(*other).wrapping_add(*second) as u128;
+            sum = sum.wrapping_add(one.wrapping_mul(other));
+            (words, key) = (more_words, more_key);
+        }
+        sum.to_le_bytes()
     }
 }
 
@@ -64,10 +80,8 @@ impl<'a> Reader<'a> {
         self.bytes[filled..].fill(0);
         let mut hashes = Vec::with_capacity(self.bytes.len() / BLOCK * HASH);
         for (number, block) in self.bytes.chunks(BLOCK).enumerate().filter(|it| !is_zero(it.1)) {
-            let nonce = Nonce::assume_unique_for_key([0; 12]);
-            let tag = self.key.0.seal_in_place_separate_tag(nonce, Aad::from(block), &mut []);
             hashes.resize(number * HASH, 0);
-            hashes.extend_from_slice(tag.map_err(|_| io::Error::other("failed to hash a block"))?.as_ref());
+            hashes.extend_from_slice(&self.key.hash(block));
         }
         Ok(hashes)
     }
@@ -132,4 +146,25 @@ pub(super) fn check_bounds(chunk: &Chunk, size: u64) -> io::Result<()> {
             offset >= chunk.offset && (1..=CHUNK).contains(&length) && offset.saturating_add(length) <= end
         });
     if is_valid { Ok(()) } else { Err(invalid()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn every_byte_of_a_block_and_its_position_count() {
+        let mut key = vec![0; KEY_LENGTH];
+        aws_lc_rs::rand::fill(&mut key).unwrap();
+        let key = Key::new(&key).unwrap();
+        let hash = |at: usize| {
+            let mut block = ZEROS;
+            block[at] = 0x80;
+            key.hash(&block)
+        };
+        assert_eq!(HashSet::<_>::from_iter((0..BLOCK).map(hash)).len(), BLOCK);
+        assert!(Key::new(&[0; 16]).is_err());
+    }
 }

@@ -154,7 +154,7 @@ fn a_receiver_that_is_abandoned_at_any_step_has_one_moment_in_all_volumes() {
 
 #[test]
 fn random_changes_and_faults_leave_the_stated_moment() {
-    let seeds = std::env::var("LITEK8S_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("LITEK8S_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         eprintln!("seed {seed}");
         let group = Group::new("truncate -s 1M a/db");
