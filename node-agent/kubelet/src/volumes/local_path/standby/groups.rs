@@ -31,6 +31,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// By name.
 pub(crate) type Groups = BTreeMap<String, Group>;
 
+/// The generation of each volume.
+pub(super) type Generations = BTreeMap<String, u64>;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Group {
     pub(super) assignment: Assignment,
@@ -53,6 +56,10 @@ impl Group {
             (source, target, Vec::from_iter(volumes), group.peer.clone().map(|peer| peer.certificate))
         };
         essence(self) == essence(other)
+    }
+
+    pub(super) fn generations(&self) -> Generations {
+        self.assignment.volumes.iter().map(|member| (member.name.clone(), member.generation)).collect()
     }
 
     /// As `NAMESPACE/NAME`.

@@ -7,6 +7,7 @@
 //! - `litek8s_standby_pause_seconds_total`: On the node of a PVC's volume: how long its pods were paused for the standby copy.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -71,8 +72,30 @@ pub(super) struct LinkState {
     /// Why the source runs no round.
     pub(super) cause: Option<String>,
     pub(super) counters: Arc<Counters>,
-    /// A sample of the counters, so that the report does not change with every byte: its time, and its text.
-    pub(super) progress: Option<(Instant, String)>,
+    pub(super) progress: Option<Progress>,
+}
+
+/// A sample of a long round's counters, so that the report does not change with every byte.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    time: Instant,
+    /// In bytes.
+    done: u64,
+    total: u64,
+    /// Whether the sample before was the same.
+    is_stalled: bool,
+}
+
+impl fmt::Display for Progress {
+    /// Exact, because the server takes a switch back whose report stands still.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} bytes were copied or compared, and the volumes have {}",
+            self.done,
+            describe_size(self.total)
+        )
+    }
 }
 
 impl LinkState {
@@ -81,14 +104,13 @@ impl LinkState {
     }
 
     fn sample(&mut self, now: Instant) {
-        if now >= self.progress.as_ref().map_or(self.since, |(time, _)| *time) + PROGRESS_INTERVAL {
+        if now >= self.progress.map_or(self.since, |it| it.time) + PROGRESS_INTERVAL {
             let Counters { total, copied, verified, received } = &*self.counters;
             let [total, copied, verified, received] =
                 [total, copied, verified, received].map(|it| it.load(Ordering::Relaxed));
-            // Exact, because the server takes a switch back whose report stands still.
-            let (done, total) = (verified + copied.max(received), describe_size(total));
-            self.progress =
-                Some((now, format!("{done} bytes were copied or compared, and the volumes have {total}")));
+            let done = verified + copied.max(received);
+            let is_stalled = self.progress.is_some_and(|before| before.done == done);
+            self.progress = Some(Progress { time: now, done, total, is_stalled });
         }
     }
 }
@@ -105,15 +127,10 @@ impl Kept {
             .failure
             .as_ref()
             .filter(|(since, _)| failed_until - *since >= FAILURE_DELAY && silence < Some(MAX_GAP));
-        let progress = link.and_then(|link| Some(link.progress.as_ref()?.1.clone()));
-        let delay = link.filter(|link| link.gap.max(now - link.since) > MAX_GAP).and_then(|link| {
-            let slow =
-                "a round takes long, because the volume changes faster than the link or a disk can follow";
-            let slow = progress.as_ref().map_or(slow.to_owned(), |progress| format!("{slow}; {progress}"));
-            link.cause.clone().or(self.moment.map(|_| slow))
-        });
-        let behind = failure.map(|(_, cause)| cause.clone()).or(delay);
-        let progress = progress.filter(|_| link.is_some_and(|link| link.cause.is_none()));
+        let late = link.filter(|link| link.gap.max(now - link.since) > MAX_GAP);
+        let behind = failure.map(|(_, cause)| cause.clone()).or_else(|| self.explain_delay(late?));
+        let progress = link.filter(|link| link.cause.is_none()).and_then(|link| link.progress);
+        let progress = progress.map(|progress| progress.to_string());
         Report {
             source: self.label.source.clone(),
             volumes: self
@@ -128,6 +145,19 @@ impl Kept {
             message: behind.or(progress).or(self.missing_image.clone()).unwrap_or_default(),
             done: self.done.clone(),
         }
+    }
+
+    /// `None` for a first copy, which may take as long as it needs.
+    fn explain_delay(&self, link: &LinkState) -> Option<String> {
+        let slow = "rounds take long, because the volume changes faster than the link or a disk can follow";
+        let guess = match link.progress {
+            Some(Progress { is_stalled: true, .. }) => {
+                format!("no round advances: {} or the link to it is down, or a disk hangs", self.label.source)
+            }
+            Some(progress) => format!("{slow}; {progress}"),
+            None => slow.to_owned(),
+        };
+        link.cause.clone().or(self.moment.map(|_| guess))
     }
 }
 
@@ -249,7 +279,9 @@ mod tests {
 
         let mut slow = following(now);
         slow.link.as_mut().unwrap().gap = MAX_GAP * 2;
-        assert!(slow.report(now).is_behind);
+        assert!(slow.report(now).message.starts_with("rounds take long"));
+        (1..=2).for_each(|count| slow.link.as_mut().unwrap().sample(now + PROGRESS_INTERVAL * count));
+        assert!(slow.report(now).message.starts_with("no round advances"));
         slow.link.as_mut().unwrap().cause = Some("the pause".to_owned());
         assert_eq!(slow.report(now).message, "the pause");
     }

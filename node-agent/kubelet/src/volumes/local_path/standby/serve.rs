@@ -20,7 +20,7 @@ use litek8s_daemon::connections::Slot;
 use litek8s_daemon::pki::der_of_pem;
 use litek8s_protocol::local_path::standby::node::Assignment;
 
-use super::groups::{CERTIFICATE, Group};
+use super::groups::{CERTIFICATE, Generations, Group};
 use super::link::PROTOCOL;
 use super::source::Sent;
 use super::takeover;
@@ -32,9 +32,6 @@ const ROUNDS: &str = "rounds";
 const STANDING: &str = "standing";
 /// How long a target waits for the source's watch to bring the same assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The generation of each volume.
-type Generations = BTreeMap<String, u64>;
 
 /// Opens the target's end of a link.
 pub(super) async fn connect(host: &Host, name: &str, group: &Group) -> anyhow::Result<Link> {
@@ -93,7 +90,7 @@ async fn answer(
     let parsed = parse(uri.path(), uri.query().unwrap_or_default());
     let (operation, name, generations) = parsed.ok_or_else(|| Refusal::no_such_path(uri.path()))?;
     if operation == STANDING {
-        let answer = takeover::answer(host, name, generations.into_keys().collect()).await;
+        let answer = takeover::answer(host, name, generations).await;
         let body = answer.and_then(|answer| Ok(serde_json::to_vec(&answer)?));
         let body =
             body.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
@@ -132,9 +129,8 @@ fn parse<'a>(path: &'a str, query: &str) -> Option<(&'a str, &'a str, Generation
 
 /// Whether `client` is the group's target, and means the same volumes.
 fn admits(group: &Group, client: &[u8], generations: &Generations) -> bool {
-    let own =
-        Generations::from_iter(group.assignment.volumes.iter().map(|it| (it.name.clone(), it.generation)));
-    own == *generations && group.peer.as_ref().is_some_and(|peer| is_same(&peer.certificate, client))
+    group.generations() == *generations
+        && group.peer.as_ref().is_some_and(|peer| is_same(&peer.certificate, client))
 }
 
 /// Without a server, only the nodes of the saved assignments are known.

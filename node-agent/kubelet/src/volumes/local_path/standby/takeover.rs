@@ -19,7 +19,7 @@ use litek8s_protocol::local_path::standby::node::{Assignment, Member, Step};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::groups::Group;
+use super::groups::{Generations, Group};
 use super::source::Sent;
 use super::{serve, target};
 use crate::freeze_lock::claims_of;
@@ -52,8 +52,9 @@ pub(super) enum Standing {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Answer {
-    /// The step for which the copies have got their names, or else that of its assignment.
-    step: Step,
+    /// The step for which the copies have got their names, or else that of its assignment for the same volumes. A node
+    /// that has neither confirms nothing: it may have had the volumes, and passed them on.
+    step: Option<Step>,
     generations: BTreeMap<String, Generation>,
 }
 
@@ -71,9 +72,10 @@ impl Answer {
     fn standing(&self, assignment: &Assignment) -> Standing {
         match self.step {
             _ if !self.superseded(assignment).is_empty() => Standing::Superseded,
-            Step::Follow | Step::Discard => Standing::Following,
-            Step::HandOver(_) => Standing::HandingOver,
-            Step::FailOver(_) => Standing::FailingOver,
+            None | Some(Step::Discard) => Standing::Unknown,
+            Some(Step::Follow) => Standing::Following,
+            Some(Step::HandOver(_)) => Standing::HandingOver,
+            Some(Step::FailOver(_)) => Standing::FailingOver,
         }
     }
 }
@@ -250,20 +252,19 @@ fn kill(view: &PodView, group: &Group) {
 }
 
 /// The target's side. It fails if the node cannot tell.
-pub(super) async fn answer(host: &Host, name: &str, volumes: Vec<String>) -> io::Result<Answer> {
+pub(super) async fn answer(host: &Host, name: &str, volumes: Generations) -> io::Result<Answer> {
     let (store, node) = (host.local_volumes.clone(), host.client.node_name().to_owned());
     let group = host.standbys.groups.borrow().get(name).cloned();
-    let assigned = group.map(|group| group.assignment).filter(|it| it.target == node).map(|it| it.step);
+    let assigned = group
+        .filter(|it| it.assignment.target == node && it.generations() == volumes)
+        .map(|it| it.assignment.step);
     let copies = target::copies(host, name);
     blocking(move || {
         // In this order, because the names are forgotten only once the generation is recorded.
         let named = copies.named()?;
         let newest = |volume: String| store.generation(&node, &volume).map(|newest| (volume, newest));
         let step = assigned.clone().filter(|step| matches!(step, Step::FailOver(_))).or(named).or(assigned);
-        Ok(Answer {
-            step: step.unwrap_or_default(),
-            generations: volumes.into_iter().filter_map(newest).collect(),
-        })
+        Ok(Answer { step, generations: volumes.into_keys().filter_map(newest).collect() })
     })
     .await
 }
@@ -284,8 +285,9 @@ mod tests {
             (Step::FailOver("1".to_owned()), "2:a:/data", Standing::FailingOver),
         ] {
             let generations = [("pvc-1".to_owned(), Generation::parse(newest).unwrap())].into();
-            assert_eq!(Answer { step, generations }.standing(&assignment), expected, "{newest}");
+            assert_eq!(Answer { step: Some(step), generations }.standing(&assignment), expected, "{newest}");
         }
+        assert_eq!(Answer::default().standing(&assignment), Standing::Unknown);
     }
 
     #[test]

@@ -211,6 +211,13 @@ impl StandbyCopies {
             // Succeeds only if no other group is left.
             fs::remove_dir(folder.join(HIDDEN)).ok();
         }
+        for Member { name, .. } in &record.label.volumes {
+            // As for a copy that has expired in the trash. A node's inventory has room for only so many generations.
+            if self.store.list().iter().all(|directory| directory.volume != *name) {
+                absent(fs::remove_file(self.store.generation_file(name)))?;
+                CHANGED.notify_one();
+            }
+        }
         Ok(files.iter().chain([&self.record]).try_for_each(|file| absent(fs::remove_file(file)))?)
     }
 
