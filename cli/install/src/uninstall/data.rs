@@ -16,8 +16,12 @@ const STORAGE: &str = "storage";
 const VOLUME_PREFIXES: [&str; 2] = ["pvc-", "imported-"];
 /// Deleted volumes, in that directory.
 const TRASH: &str = ".trash";
+/// Standby copies of other nodes' volumes, in that directory.
+const STANDBYS: &str = ".standby";
 /// Beside it: a link to each volume, wherever that is.
 const RECORDS: &str = "volumes";
+/// Likewise: a file `GROUP.copies` for each group of standby copies, whose JSON names their `folders`.
+const STANDBY_RECORDS: &str = "standbys";
 /// Entries of every restic repository.
 const REPOSITORY: [&str; 3] = ["config", "data", "keys"];
 
@@ -90,7 +94,9 @@ pub(super) fn delete(
         if asked.delete_volumes {
             let is_volume = |path: &PathBuf| {
                 path.file_name().is_some_and(|name| {
-                    name == TRASH || VOLUME_PREFIXES.iter().any(|it| name.to_string_lossy().starts_with(it))
+                    name == TRASH
+                        || name == STANDBYS
+                        || VOLUME_PREFIXES.iter().any(|it| name.to_string_lossy().starts_with(it))
                 })
             };
             let mounts = below(machine, storage, &mounts);
@@ -122,6 +128,13 @@ pub(super) fn delete(
             } else if asked.delete_volumes && volume.parent() == Some(storage) {
                 machine.remove(record)?;
             }
+        }
+        for copies in standbys_elsewhere(machine, storage) {
+            kept.push(format!(
+                "{}: standby copies in a directory that you chose; delete them yourself",
+                copies.display()
+            ));
+            elsewhere.extend([storage.with_file_name(STANDBY_RECORDS), copies]);
         }
         if !machine.entries(storage).is_empty() {
             let why = if asked.delete_volumes {
@@ -169,6 +182,21 @@ pub(super) fn delete(
         )
     }));
     Ok(kept)
+}
+
+/// The directories of the node's standby copies, other than that in `storage`.
+fn standbys_elsewhere(machine: &Machine, storage: &Path) -> BTreeSet<PathBuf> {
+    let folders = |record: PathBuf| {
+        let text = machine.read(&record).filter(|_| record.extension().is_some_and(|it| it == "copies"))?;
+        let mut record: serde_json::Value = serde_json::from_str(&text).ok()?;
+        serde_json::from_value::<Vec<PathBuf>>(record.get_mut("folders")?.take()).ok()
+    };
+    let all =
+        machine.entries(storage.with_file_name(STANDBY_RECORDS)).into_iter().filter_map(folders).flatten();
+    all.filter(|folder| folder != storage)
+        .map(|folder| folder.join(STANDBYS))
+        .filter(|it| machine.exists(it))
+        .collect()
 }
 
 /// Deletes [`CONFIG_DIR`], but for mounts and for what [`delete`] has left in it. Returns the mounts that stay.

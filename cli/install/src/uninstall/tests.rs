@@ -51,6 +51,21 @@ fn the_trash_counts_as_volumes_and_a_volume_in_another_folder_always_stays() {
 }
 
 #[test]
+fn standby_copies_count_as_volumes() {
+    let (own, other) = (
+        "/var/lib/litek8s/agent/storage/.standby/g/pvc-1/file",
+        "/var/lib/litek8s/fast/.standby/g/pvc-2/file",
+    );
+    let fixture = server("", &[], &[OBJECTS, own, other]);
+    let record = r#"{"folders": ["/var/lib/litek8s/agent/storage", "/var/lib/litek8s/fast"]}"#;
+    fixture.write("/var/lib/litek8s/agent/standbys/g.copies", record);
+    for delete_volumes in [false, true] {
+        left(&fixture, true, delete_volumes);
+        assert_eq!([own, other].map(|file| fixture.machine.exists(file)), [!delete_volumes, true]);
+    }
+}
+
+#[test]
 fn a_directory_of_a_pattern_goes_only_if_it_was_made_for_its_volume() {
     let files =
         ["/var/lib/litek8s/agent/storage/ns/made/file", "/var/lib/litek8s/agent/storage/ns/found/file"];
