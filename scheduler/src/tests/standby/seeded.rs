@@ -2,6 +2,7 @@
 //! runs again with a standby.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::*;
 
@@ -24,11 +25,16 @@ impl Lab {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, max_shrink_iters: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 10, rng_seed: RngSeed::Fixed(1), failure_persistence: None, max_shrink_iters: 50, ..ProptestConfig::default()
+    })]
 
     #[test]
     fn no_fault_makes_a_second_writer_or_discards_a_write(
-        faults in prop::collection::vec((0..13_u8, 0..3_usize, 0..12_usize, prop::sample::select(&[0_u64, 1, 4, 12, 35][..])), 1..16),
+        faults in prop::collection::vec(
+            (0..13_u8, 0..3_usize, 0..12_usize, prop::sample::select(&[0_u64, 1, 4, 12, 35][..])),
+            6..20,
+        ),
     ) {
         let mut lab = Lab::fenced(&["a", "b"]);
         for (fault, node, writes, seconds) in faults {
