@@ -55,7 +55,7 @@ FORMATS = {
     "supervisor-protocol": "node-agent/kubelet/runtime/src/protocol.rs",
     "csi-volume": "node-agent/kubelet/plugins/src/csi/store.rs",
     "devices": "node-agent/kubelet/plugins/src/devices/checkpoint.rs",
-    "standby-assignments": "node-agent/kubelet/src/volumes/local_path/standby/groups.rs",
+    "standby-assignments": "node-agent/kubelet/src/standby_table/groups.rs",
     "standby-copies": "node-agent/kubelet/src/volumes/local_path/store/standby.rs",
     "kubelet-root": "node-agent/kubelet/src/root.rs",
     "move-archive": "node-agent/kubelet/volume/src/archive/format.rs",

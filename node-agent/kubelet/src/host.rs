@@ -21,12 +21,12 @@ use crate::metrics::KubeletMetrics;
 use crate::objects::Objects;
 use crate::plugins::Plugins;
 use crate::pod::{PodContext, field_path};
+use crate::standby_table::Standbys;
 use crate::start_queue::StartQueue;
 use crate::table::PodTable;
 use crate::volumes::PodVolumes;
 use crate::volumes::local_path::Store;
 use crate::volumes::local_path::space::Fill;
-use crate::volumes::local_path::standby::Standbys;
 use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.

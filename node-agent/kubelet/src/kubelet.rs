@@ -37,12 +37,13 @@ use crate::plugins::Plugins;
 use crate::pod::PodContext;
 use crate::pods::Pods;
 use crate::root::{Root, boot_id};
+use crate::standby;
+use crate::standby_table::Standbys;
 use crate::start_queue::StartQueue;
 use crate::streams::{Containers, PodStreams};
 use crate::table::PodTable;
 use crate::volumes::PROJECTED;
 use crate::volumes::local_path::Store;
-use crate::volumes::local_path::standby::{self, Standbys};
 use crate::{
     ClusterDns, Options, PodNetwork, RuntimeOption, checkpoint, devices, disk, disk_health, shutdown, volumes,
 };
@@ -154,7 +155,8 @@ impl Kubelet {
             }
         };
         let local_path = volumes::local_path::serve(host.client.clone(), host.local_volumes.clone());
-        let local_path = join3(local_path, self.lookup.backups.recover(&host), standby::run(&host));
+        let standbys = standby::run(&host, &self.config.options.eviction_hard);
+        let local_path = join3(local_path, self.lookup.backups.recover(&host), standbys);
         let (images, drain) = (
             host.images.run(shutdown.clone()),
             shutdown::run(
@@ -279,7 +281,7 @@ impl Kubelet {
             stopped_sources: watch::Sender::default(),
             claim_fills: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
-            standbys: Standbys::open(&state_dir, self.config.options.eviction_hard.clone()),
+            standbys: Standbys::open(&state_dir),
             state_dir,
             context,
         })

@@ -27,6 +27,7 @@ mod launches;
 mod offline;
 mod pod;
 mod pods;
+mod standby_table;
 mod start_queue;
 mod table;
 mod volume_conflict;
@@ -58,6 +59,7 @@ mod metrics;
 mod peer;
 pub mod port;
 mod shutdown;
+mod standby;
 mod stats;
 pub mod streams;
 

@@ -25,11 +25,12 @@ use crate::host::Host;
 use crate::log_files;
 use crate::peer::{self, Peers};
 use crate::pod::{name, namespace, uid};
+use crate::standby;
 use crate::stats::{self, FilesCache, Sample, Sampler, Scope, VolumeSample};
 use crate::streams::{Body, ByteStream, ContainerHandle, Document, PeerConnection, PodLookup, Refusal};
 use crate::table::PodView;
 use crate::volumes::local_path::pull::Pulls;
-use crate::volumes::local_path::{report, standby, transfer};
+use crate::volumes::local_path::{report, transfer};
 
 const JSON: &str = "application/json";
 const PROMETHEUS: &str = "text/plain; version=0.0.4";

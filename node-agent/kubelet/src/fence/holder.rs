@@ -30,7 +30,7 @@ use super::{Input, Output, Permit};
 use crate::fence_renewals::{Renewal, Subscription};
 use crate::host::Host;
 use crate::pod::{Source, name, namespace, uid};
-use crate::volumes::local_path::standby;
+use crate::standby;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a pod that waits for a server is checked for volumes to release. An agent that has just started gives its

@@ -7,7 +7,6 @@ pub(crate) mod pull;
 pub(crate) mod report;
 pub(crate) mod restore;
 pub(crate) mod space;
-pub(crate) mod standby;
 mod store;
 pub(crate) mod transfer;
 mod trash;
@@ -34,7 +33,7 @@ use super::pod_dir::blocking;
 use crate::machine::{self, FileSystem};
 use crate::objects::REQUEST_TIMEOUT;
 pub(crate) use mount::LocalPath;
-pub(crate) use store::{Store, check_mounted};
+pub(crate) use store::{Found, Label, Place, StandbyCopies, Store, check_mounted};
 
 /// How often the folders are examined, with and without trash: a late disk may bring some.
 const TRASH_INTERVAL: Duration = Duration::from_secs(10);
@@ -123,7 +122,7 @@ async fn reconcile(client: &Client, node: &Node, store: &Store) -> bool {
 }
 
 /// Sets or removes annotations of the own Node, and says whether that succeeded.
-async fn annotate(client: &Client, changes: BTreeMap<String, Option<String>>) -> bool {
+pub(crate) async fn annotate(client: &Client, changes: BTreeMap<String, Option<String>>) -> bool {
     if changes.is_empty() {
         return true;
     }

@@ -16,7 +16,7 @@ use super::{Release, Worker};
 use crate::config::stop_signal;
 use crate::fence::Fence;
 use crate::pod::uid;
-use crate::volumes::local_path::standby;
+use crate::standby;
 
 /// The result of a task.
 pub(super) enum Done {

@@ -29,7 +29,7 @@ use crate::log_files;
 use crate::pod::qos::container_resources;
 use crate::pod::{PodContext, field_path, name, uid};
 use crate::probe::Target;
-use crate::volumes::local_path::standby;
+use crate::standby;
 use crate::volumes::{self, PodVolumes};
 
 /// The exit code of a container whose program could not be started.

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::{Desired, Source, Worker};
 use crate::offline::{Hold, SavedPod};
-use crate::volumes::local_path::standby;
+use crate::standby;
 
 /// How long a server that answers may take to list the pods.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -35,7 +35,7 @@ use tokio::sync::Notify;
 use super::trash;
 use crate::disk::{absent, entries};
 pub(super) use partial::Partial;
-pub(super) use standby::{Found, Label, Place, StandbyCopies};
+pub(crate) use standby::{Found, Label, Place, StandbyCopies};
 use uptime::Uptime;
 
 const RECORDS: &str = "volumes";

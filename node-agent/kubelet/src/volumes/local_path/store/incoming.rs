@@ -94,16 +94,11 @@ pub(super) fn check_lack(folder: &Path, needed: Usage, freed: Usage) -> io::Resu
     lack(folder, needed, freed)?.map(full).map_or(Ok(()), Err)
 }
 
-/// The bytes that a copy leaves free on a disk.
-pub(super) fn reserve(capacity: u64) -> u64 {
-    (capacity / 20).min(MAX_RESERVE)
-}
-
 /// What a folder's disk has, if that and `freed` are less than `needed`.
 fn lack(folder: &Path, needed: Usage, freed: Usage) -> io::Result<Option<String>> {
     let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(folder);
     let FileSystem { bytes, inodes, .. } = machine::file_system(existing)?;
-    let spare = (bytes.available + freed.bytes).saturating_sub(reserve(bytes.capacity));
+    let spare = (bytes.available + freed.bytes).saturating_sub((bytes.capacity / 20).min(MAX_RESERVE));
     let spare_inodes = (inodes.available + freed.inodes).saturating_sub(inodes.capacity / 20);
     Ok(if spare < needed.bytes {
         Some(format!("{} for {}", describe_size(spare), describe_size(needed.bytes)))

@@ -9,8 +9,6 @@
 //! A directory that has a volume's name is touched only if it is the very one that this module has named, or one that a
 //! handover has left. It is never deleted here.
 
-mod room;
-
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
@@ -23,6 +21,7 @@ use litek8s_protocol::local_path::standby::node::{Assignment, Member, Step};
 use litek8s_protocol::local_path::{is_absolute, provisioned_for};
 use litek8s_volume::remove::{self, Mounts};
 use litek8s_volume::replica::{self, Stored, Volume};
+use litek8s_volume::usage::Usage;
 use serde::{Deserialize, Serialize};
 
 use super::incoming::give_up_older_copies;
@@ -85,6 +84,14 @@ impl Label {
 
     fn has(&self, member: &Member) -> bool {
         self.volumes.iter().any(|it| (&it.name, it.generation) == (&member.name, member.generation))
+    }
+}
+
+impl Store {
+    /// [`Store::make_room`] for a directory of a standby, or any other one that exists.
+    pub(crate) fn make_room_in(&self, directory: &Path, needed: Usage) -> io::Result<()> {
+        let in_folder = directory.ancestors().find(|path| path.ends_with(HIDDEN));
+        self.make_room(&in_folder.map_or_else(|| directory.join(HIDDEN), Path::to_owned), needed)
     }
 }
 

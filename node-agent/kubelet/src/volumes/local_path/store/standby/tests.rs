@@ -1,6 +1,5 @@
 //! The copies of a group of two volumes, which get their moment as after a handover.
 
-use litek8s_volume::usage::Usage;
 use tempfile::TempDir;
 
 use super::*;
@@ -124,12 +123,4 @@ fn an_idle_moment_counts_only_for_the_round_that_it_followed() {
     assert_eq!(node.moment(), Some(Timestamp::MAX));
     node.copies.record_idle(Timestamp::MIN, Timestamp::MAX).unwrap();
     assert_eq!(node.moment(), Some(MOMENT));
-}
-
-#[test]
-fn a_standby_stays_above_the_threshold_of_eviction() {
-    let (node, place) = Node::after_handover();
-    let thresholds = "nodefs.available<99%".parse().unwrap();
-    let error = node.store.spare(&place.state, Usage::default(), &thresholds).unwrap_err();
-    assert_eq!(error.kind(), io::ErrorKind::StorageFull);
 }

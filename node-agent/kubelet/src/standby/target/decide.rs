@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use litek8s_protocol::local_path::standby::node::{Assignment, Member, Step};
 
-use crate::volumes::local_path::store::Found;
+use crate::volumes::local_path::Found;
 
 pub(super) struct Facts<'a> {
     /// If it names this node as the target.
@@ -93,7 +93,7 @@ mod tests {
     use k8s_openapi::jiff::Timestamp;
 
     use super::*;
-    use crate::volumes::local_path::store::Label;
+    use crate::volumes::local_path::Label;
 
     /// A node with a standby of generation 1.
     #[derive(Default)]

@@ -1,4 +1,4 @@
-//! What a target says about its copies: in its Lease, whenever that changes, and as a metric.
+//! What a target knows of its copies, and the reports and metrics that follow from it.
 //!
 //! # Metrics: The kubelet port
 //!
@@ -12,25 +12,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Patch, PatchParams};
-use kube::{Api, ResourceExt};
-use litek8s_client::{Backoff, Client, FIELD_MANAGER};
 use litek8s_command::output::describe_size;
-use litek8s_protocol::fence::LEASE_NAMESPACE;
-use litek8s_protocol::local_path::standby::node::{Member, REPORTS, Report, Step};
+use litek8s_protocol::local_path::standby::node::{Member, Report, Step};
 use litek8s_volume::archive::Counters;
-use serde_json::json;
-use tokio::time::{sleep, timeout};
 
 use super::Standbys;
-use super::pace::IDLE_INTERVAL;
 use crate::exposition::{Exposition, Labels};
-use crate::host::Host;
-use crate::objects::REQUEST_TIMEOUT;
-use crate::volumes::local_path::store::Label;
+use crate::volumes::local_path::Label;
 
+/// How often an idle volume is looked at. That costs next to nothing, and its first write should not wait for long.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(4);
 /// For how long an idle round shows that nothing has changed.
 const IDLE_TIMEOUT: Duration = IDLE_INTERVAL.saturating_mul(2);
 /// A standby whose rounds are further apart is behind.
@@ -39,45 +31,40 @@ const MAX_GAP: Duration = Duration::from_secs(45);
 const FAILURE_DELAY: Duration = Duration::from_secs(5);
 /// A round that takes longer reports its progress, this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
-/// How often the reports are compared with the time.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the first report waits for a disk.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// What a target knows of one group.
 #[derive(Clone, Default)]
-pub(super) struct Kept {
+pub(crate) struct Kept {
     /// Whether the disk has been read.
-    pub(super) is_loaded: bool,
-    pub(super) label: Label,
-    pub(super) moment: Option<Timestamp>,
-    pub(super) done: Option<Step>,
+    pub(crate) is_loaded: bool,
+    pub(crate) label: Label,
+    pub(crate) moment: Option<Timestamp>,
+    pub(crate) done: Option<Step>,
     /// The text of the handover whose last round the copies have.
-    pub(super) last: Option<String>,
-    pub(super) link: Option<LinkState>,
+    pub(crate) last: Option<String>,
+    pub(crate) link: Option<LinkState>,
     /// Since when it has kept failing, and the latest cause.
-    pub(super) failure: Option<(Instant, String)>,
-    pub(super) missing_image: Option<String>,
+    pub(crate) failure: Option<(Instant, String)>,
+    pub(crate) missing_image: Option<String>,
 }
 
 #[derive(Clone)]
-pub(super) struct LinkState {
+pub(crate) struct LinkState {
     /// The end of its last round, or else its beginning.
-    pub(super) since: Instant,
+    pub(crate) since: Instant,
     /// The time between its last two rounds.
-    pub(super) gap: Duration,
+    pub(crate) gap: Duration,
     /// The first moment since which every round has been idle.
-    pub(super) idle_since: Option<Timestamp>,
+    pub(crate) idle_since: Option<Timestamp>,
     /// Why the source runs no round.
-    pub(super) cause: Option<String>,
-    pub(super) counters: Arc<Counters>,
-    pub(super) progress: Option<Progress>,
+    pub(crate) cause: Option<String>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) progress: Option<Progress>,
 }
 
 /// A sample of a long round's counters, so that the report does not change with every byte.
 #[derive(Clone, Copy)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     time: Instant,
     /// In bytes.
     done: u64,
@@ -99,7 +86,7 @@ impl fmt::Display for Progress {
 }
 
 impl LinkState {
-    pub(super) fn new(now: Instant, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(now: Instant, counters: Arc<Counters>) -> Self {
         Self { since: now, gap: Duration::ZERO, idle_since: None, cause: None, counters, progress: None }
     }
 
@@ -162,7 +149,8 @@ impl Kept {
 }
 
 impl Standbys {
-    fn reports(&self) -> BTreeMap<String, Report> {
+    /// By group.
+    pub(crate) fn reports(&self) -> BTreeMap<String, Report> {
         let now = Instant::now();
         self.kept.send_if_modified(|all| {
             all.values_mut().filter_map(|kept| kept.link.as_mut()).for_each(|link| link.sample(now));
@@ -192,53 +180,6 @@ impl Standbys {
         out.family("litek8s_standby_age_seconds", &ages);
         out.family("litek8s_standby_pause_seconds_total", &pauses);
     }
-}
-
-/// Keeps the reports in the node's Lease. Never returns.
-pub(super) async fn publish(host: &Host) {
-    let mut kept = host.standbys.kept.subscribe();
-    let loaded = async { drop(kept.wait_for(|all| all.values().all(|it| it.is_loaded)).await) };
-    timeout(LOAD_TIMEOUT, loaded).await.ok();
-    // Each session writes them anew, because the server may have been restored.
-    host.client.each_session(|_| keep_written(host)).await;
-}
-
-async fn keep_written(host: &Host) {
-    let (mut kept, mut node) = (host.standbys.kept.subscribe(), host.client.node());
-    let (mut backoff, mut written, mut is_failing) = (BACKOFF, None, false);
-    loop {
-        // A new Node has a new Lease.
-        let uid = node.borrow_and_update().as_ref().and_then(|node| node.uid());
-        let current = (uid, host.standbys.reports());
-        if current.0.is_some() && written.as_ref() != Some(&current) {
-            if let Err(error) = write(&host.client, &current.1).await {
-                if !current.1.is_empty() && !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!(%error, retry = true, "failed to report the node's standbys, retrying");
-                }
-                // It may have been stored all the same.
-                written = None;
-                sleep(backoff.next_delay()).await;
-                continue;
-            }
-            (backoff, is_failing) = (BACKOFF, false);
-        }
-        let is_timed = kept.borrow().values().any(|kept| kept.link.is_some() || kept.failure.is_some());
-        written = Some(current);
-        tokio::select! {
-            _ = kept.changed() => {}
-            _ = node.changed() => {}
-            () = sleep(CHECK_INTERVAL), if is_timed => {}
-        }
-    }
-}
-
-async fn write(client: &Client, reports: &BTreeMap<String, Report>) -> anyhow::Result<()> {
-    let text = (!reports.is_empty()).then(|| json!(reports).to_string());
-    let patch = Patch::Merge(json!({"metadata": {"annotations": {REPORTS: text}}}));
-    let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-    let leases = Api::<Lease>::namespaced(client.kube(), LEASE_NAMESPACE);
-    timeout(REQUEST_TIMEOUT, leases.patch(client.node_name(), &params, &patch)).await??;
-    Ok(())
 }
 
 #[cfg(test)]

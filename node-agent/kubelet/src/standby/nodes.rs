@@ -1,9 +1,7 @@
-//! The node's assignments, each with what it needs to reach and recognise the other node. They are saved before anything
+//! What a node learns of its standbys from the Nodes, and says about itself in its own. Assignments are saved before anything
 //! follows from them, so after a boot without a server the node knows every standby that it has ever sent a round to.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,70 +9,19 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_client::{Backoff, Change};
-use litek8s_protocol::local_path::standby::node::{self, Assignment, Member, SUPPORTED};
-use serde::{Deserialize, Serialize};
+use litek8s_protocol::local_path::standby::node::{self, SUPPORTED};
 use tokio::time::sleep;
 
-use crate::disk::{read_json, write_json};
 use crate::host::Host;
 use crate::peer::{self, Endpoint, Key};
+use crate::standby_table::{Group, Groups, save};
 use crate::volumes::local_path::annotate;
 use crate::volumes::pod_dir::blocking;
 
 /// On a Node, by the node: the certificate by which the other node of a standby recognises it, in PEM.
 pub(super) const CERTIFICATE: &str = "litek8s.dev/local-path-standby-certificate";
-const VERSION: u32 = 1;
-const FILE: &str = "assignments.json";
 const KEY_FILE: &str = "key.pem";
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-
-/// By name.
-pub(crate) type Groups = BTreeMap<String, Group>;
-
-/// The generation of each volume.
-pub(super) type Generations = BTreeMap<String, u64>;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Group {
-    pub(super) assignment: Assignment,
-    /// The other node, unless it has left the cluster or has no certificate.
-    pub(super) peer: Option<Endpoint>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Saved {
-    version: u32,
-    groups: Groups,
-}
-
-impl Group {
-    /// Whether one link can serve both: they differ at most in the step, the addresses and the limit on the loss.
-    pub(super) fn is_same_copy(&self, other: &Self) -> bool {
-        let essence = |group: &Self| {
-            let Assignment { source, target, volumes, .. } = group.assignment.clone();
-            let volumes = volumes.into_iter().map(|it| Member { max_loss_seconds: None, ..it });
-            (source, target, Vec::from_iter(volumes), group.peer.clone().map(|peer| peer.certificate))
-        };
-        essence(self) == essence(other)
-    }
-
-    pub(super) fn generations(&self) -> Generations {
-        self.assignment.volumes.iter().map(|member| (member.name.clone(), member.generation)).collect()
-    }
-
-    /// As `NAMESPACE/NAME`.
-    pub(super) fn claims(&self) -> BTreeSet<String> {
-        self.assignment.volumes.iter().map(|member| member.claim.clone()).collect()
-    }
-}
-
-/// Blocks.
-pub(super) fn load(directory: &Path) -> io::Result<Groups> {
-    match read_json::<Saved>(&directory.join(FILE))? {
-        Some(saved) if saved.version > VERSION => Err(io::Error::other("a later release has saved them")),
-        saved => Ok(saved.map(|saved| saved.groups).unwrap_or_default()),
-    }
-}
 
 /// `None` without the own Node, whose absence withdraws nothing: a restored server may never have had it.
 fn groups_of(nodes: &BTreeMap<String, Arc<Node>>, own: &str) -> Option<Groups> {
@@ -123,9 +70,8 @@ pub(super) async fn follow(host: &Host) {
         let Some(mut groups) = groups_of(&nodes, own) else { continue };
         retry = None;
         if saved.as_ref() != Some(&groups) {
-            let (file, content) =
-                (standbys.directory.join(FILE), Saved { version: VERSION, groups: groups.clone() });
-            match blocking(move || write_json(&file, &content)).await {
+            let (directory, content) = (standbys.directory.clone(), groups.clone());
+            match blocking(move || save(&directory, content)).await {
                 Ok(()) => (saved, backoff) = (Some(groups.clone()), BACKOFF),
                 Err(error) => {
                     tracing::warn!(%error, retry = true, "failed to save the node's standbys, retrying");
@@ -208,16 +154,5 @@ mod tests {
         let handover = groups("b", &Step::HandOver("1".to_owned()), json!({}));
         assert_eq!(without_new_standbys(handover.clone(), &saved, "a"), handover);
         assert!(without_new_standbys(groups("c", &Step::Follow, json!({})), &saved, "a").is_empty());
-    }
-
-    #[test]
-    fn a_damaged_file_does_not_count_as_empty() {
-        let state = tempfile::tempdir().unwrap();
-        assert_eq!(load(state.path()).unwrap(), Groups::new());
-        let groups = groups("b", &Step::Follow, json!({}));
-        write_json(&state.path().join(FILE), &Saved { version: VERSION, groups: groups.clone() }).unwrap();
-        assert_eq!(load(state.path()).unwrap(), groups);
-        std::fs::write(state.path().join(FILE), "").unwrap();
-        assert!(load(state.path()).is_err());
     }
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use litek8s_protocol::local_path::standby::ROUND_INTERVAL;
 use litek8s_protocol::local_path::standby::node::Step;
 
-/// How often an idle volume is looked at. That costs next to nothing, and its first write should not wait for long.
-pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(4);
+use crate::standby_table::IDLE_INTERVAL;
+
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// In the long run, the pods stand still for at most one part in this many.
 const PAUSE_FACTOR: u32 = 100;

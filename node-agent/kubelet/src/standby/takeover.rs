@@ -5,27 +5,22 @@
 //!
 //! - `StandbyTookOver`: The node stopped the pod, because the standby copy of its volume is becoming the volume.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt, Limited};
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_pod_worker::{Event, Failure, Kill};
-use litek8s_protocol::local_path::inventory::Generation;
-use litek8s_protocol::local_path::standby::node::{Assignment, Member, Step};
-use serde::{Deserialize, Serialize};
+use litek8s_protocol::local_path::standby::node::Step;
 use tokio::time::{sleep, timeout};
 
-use super::groups::{Generations, Group};
-use super::source::Sent;
-use super::{serve, target};
+use super::standing::{Answer, ask};
 use crate::freeze_lock::claims_of;
 use crate::host::Host;
 use crate::offline::Hold;
 use crate::pod::{self, uid};
+use crate::standby_table::{Group, Sent, Standing};
 use crate::table::PodView;
 use crate::volumes::pod_dir::blocking;
 
@@ -34,51 +29,6 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many, and how far apart.
 const GENERATION_CHECKS: (u32, Duration) = (10, Duration::from_millis(200));
-const MAX_ANSWER: usize = 1 << 20;
-
-/// What the target has last said.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
-    Unknown,
-    Following,
-    /// Its copies have their names, or are about to.
-    HandingOver,
-    FailingOver,
-    /// The volumes have a later generation elsewhere.
-    Superseded,
-}
-
-/// What a node knows of a group whose target it is or was.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Answer {
-    /// The step for which the copies have got their names, or else that of its assignment for the same volumes. A node
-    /// that has neither confirms nothing: it may have had the volumes, and passed them on.
-    step: Option<Step>,
-    generations: BTreeMap<String, Generation>,
-}
-
-impl Answer {
-    /// The volumes that have left the source, each with its newest generation.
-    fn superseded(&self, assignment: &Assignment) -> Vec<(String, Generation)> {
-        let newer = |Member { name, generation, .. }: &Member| {
-            let newest = self.generations.get(name)?;
-            (newest.number > *generation && newest.node != assignment.source)
-                .then(|| (name.clone(), newest.clone()))
-        };
-        assignment.volumes.iter().filter_map(newer).collect()
-    }
-
-    fn standing(&self, assignment: &Assignment) -> Standing {
-        match self.step {
-            _ if !self.superseded(assignment).is_empty() => Standing::Superseded,
-            None | Some(Step::Discard) => Standing::Unknown,
-            Some(Step::Follow) => Standing::Following,
-            Some(Step::HandOver(_)) => Standing::HandingOver,
-            Some(Step::FailOver(_)) => Standing::FailingOver,
-        }
-    }
-}
 
 /// Whether no pod may run on the source. A server knows better than the target whether a failover was taken back.
 fn is_replaced(step: &Step, standing: Standing, has_server: bool) -> bool {
@@ -188,19 +138,6 @@ async fn keep_asking(host: &Host, name: &str, group: &Group) {
     }
 }
 
-async fn ask(host: &Host, name: &str, group: &Group) -> anyhow::Result<Standing> {
-    let body = Limited::new(serve::ask_standing(host, name, group).await?.into_body(), MAX_ANSWER);
-    let body = body.collect().await.map_err(anyhow::Error::from_boxed)?;
-    let answer: Answer = serde_json::from_slice(&body.to_bytes())?;
-    for (volume, newest) in answer.superseded(&group.assignment) {
-        let (store, node) = (host.local_volumes.clone(), host.client.node_name().to_owned());
-        if let Err(error) = blocking(move || store.record_generation(&node, &volume, newest)).await {
-            tracing::warn!(group = name, %error, retry = true, "failed to record a volume's generation, retrying");
-        }
-    }
-    Ok(answer.standing(&group.assignment))
-}
-
 async fn stop_pods(host: &Host, name: &str, group: &Group) {
     let (mut groups, mut sources) = (host.standbys.changes(), host.standbys.sent.subscribe());
     let (mut pods, mut server) = (host.table.subscribe(), host.client.node_status().connected());
@@ -227,11 +164,10 @@ async fn stop_pods(host: &Host, name: &str, group: &Group) {
 pub(super) async fn stop_pods_if_superseded(host: &Host, group: &Group) {
     let running = running_pods(host, group);
     for _ in (0..GENERATION_CHECKS.0).filter(|_| !running.is_empty()) {
-        let (store, Assignment { source, volumes, .. }) =
-            (host.local_volumes.clone(), group.assignment.clone());
-        let newest = move |it: Member| store.generation(&source, &it.name).map(|newest| (it.name, newest));
-        let generations = blocking(move || volumes.into_iter().filter_map(newest).collect()).await;
-        if !(Answer { generations, ..Answer::default() }).superseded(&group.assignment).is_empty() {
+        let (store, node) = (host.local_volumes.clone(), host.client.node_name().to_owned());
+        let volumes = group.generations();
+        let recorded = blocking(move || Answer::recorded(&store, &node, volumes)).await;
+        if !recorded.superseded(&group.assignment).is_empty() {
             return running.iter().for_each(|view| kill(view, group));
         }
         sleep(GENERATION_CHECKS.1).await;
@@ -251,44 +187,9 @@ fn kill(view: &PodView, group: &Group) {
     let _ = view.events.send(Event::Kill(Kill { failure, max_grace_period: Some(0), disruption: true }));
 }
 
-/// The target's side. It fails if the node cannot tell.
-pub(super) async fn answer(host: &Host, name: &str, volumes: Generations) -> io::Result<Answer> {
-    let (store, node) = (host.local_volumes.clone(), host.client.node_name().to_owned());
-    let group = host.standbys.groups.borrow().get(name).cloned();
-    let assigned = group
-        .filter(|it| it.assignment.target == node && it.generations() == volumes)
-        .map(|it| it.assignment.step);
-    let copies = target::copies(host, name);
-    blocking(move || {
-        // In this order, because the names are forgotten only once the generation is recorded.
-        let named = copies.named()?;
-        let newest = |volume: String| store.generation(&node, &volume).map(|newest| (volume, newest));
-        let step = assigned.clone().filter(|step| matches!(step, Step::FailOver(_))).or(named).or(assigned);
-        Ok(Answer { step, generations: volumes.into_keys().filter_map(newest).collect() })
-    })
-    .await
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_later_generation_on_another_node_supersedes_the_source() {
-        let volumes = vec![Member { name: "pvc-1".to_owned(), generation: 2, ..Member::default() }];
-        let assignment = Assignment { source: "a".to_owned(), volumes, ..Assignment::default() };
-        for (step, newest, expected) in [
-            (Step::Follow, "1:b:/data", Standing::Following),
-            (Step::Follow, "3:a:/restored", Standing::Following),
-            (Step::Follow, "3:b:/data", Standing::Superseded),
-            (Step::HandOver("1".to_owned()), "2:a:/data", Standing::HandingOver),
-            (Step::FailOver("1".to_owned()), "2:a:/data", Standing::FailingOver),
-        ] {
-            let generations = [("pvc-1".to_owned(), Generation::parse(newest).unwrap())].into();
-            assert_eq!(Answer { step: Some(step), generations }.standing(&assignment), expected, "{newest}");
-        }
-        assert_eq!(Answer::default().standing(&assignment), Standing::Unknown);
-    }
 
     #[test]
     fn pods_stop_for_a_failover_unless_a_server_has_taken_it_back() {

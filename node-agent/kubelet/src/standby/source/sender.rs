@@ -17,9 +17,9 @@ use super::roots::Roots;
 use crate::freeze;
 use crate::host::Host;
 use crate::peer::Link;
-use crate::volumes::local_path::standby::groups::Group;
-use crate::volumes::local_path::standby::link::{FrameWriter, LinkThread, Note};
-use crate::volumes::local_path::standby::pace::Outcome;
+use crate::standby::link::{FrameWriter, LinkThread, Note};
+use crate::standby::pace::Outcome;
+use crate::standby_table::Group;
 
 /// The task's handle on the thread.
 pub(super) struct Sender {

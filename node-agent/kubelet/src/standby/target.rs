@@ -13,14 +13,13 @@ use litek8s_protocol::local_path::standby::node::{Assignment, Step};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::groups::{Group, Groups};
 use super::images::{self, IMAGES, Wanted};
-use super::report::Kept;
-use super::source::HANDOVER;
-use super::{COPIES, serve};
+use super::room::Room;
+use super::{HANDOVER, copies, dial};
 use crate::disk::read_json;
 use crate::host::Host;
-use crate::volumes::local_path::store::{Found, Label, StandbyCopies};
+use crate::standby_table::{Group, Groups, Kept};
+use crate::volumes::local_path::{Found, Label, StandbyCopies};
 use crate::volumes::pod_dir::blocking;
 use decide::{Action, Facts, decide};
 
@@ -36,6 +35,7 @@ struct Target {
     host: Arc<Host>,
     name: String,
     copies: StandbyCopies,
+    room: Room,
     images: watch::Sender<Vec<Wanted>>,
 }
 
@@ -48,16 +48,13 @@ enum Again {
     End,
 }
 
-pub(super) fn copies(host: &Host, group: &str) -> StandbyCopies {
-    StandbyCopies::new(host.local_volumes.clone(), group, host.standbys.file(group, COPIES))
-}
-
-pub(super) async fn run(host: Arc<Host>, name: &str) {
+pub(super) async fn run(host: Arc<Host>, room: Room, name: &str) {
     let (images, wanted) = watch::channel(Vec::new());
-    let target = Target { host: host.clone(), name: name.to_owned(), copies: copies(&host, name), images };
+    let target =
+        Target { host: host.clone(), name: name.to_owned(), copies: copies(&host, name), room, images };
     tokio::select! {
         () = target.follow() => {}
-        () = images::hold(&host, name, wanted, |cause| target.update(|kept| kept.missing_image = cause)) => {}
+        () = images::hold(&host, &target.room, name, wanted, |cause| target.update(|kept| kept.missing_image = cause)) => {}
     }
     host.standbys.kept.send_modify(|all| drop(all.remove(name)));
 }
@@ -176,7 +173,7 @@ impl Target {
         .await?;
         self.inspect().await?;
         let link = tokio::select! {
-            link = serve::connect(&self.host, &self.name, group) => link?,
+            link = dial::connect(&self.host, &self.name, group) => link?,
             () = self.interruption(group) => return Ok(()),
         };
         let (thread, ended) = receiver::start(self, &group.assignment, place, link)?;

@@ -1,9 +1,4 @@
-//! The two requests between the nodes of a standby, and who may make them.
-//!
-//! | `GET` | from | answer |
-//! | --- | --- | --- |
-//! | `/rounds/GROUP?VOLUME=GENERATION&…` | the target that this node's assignment names | an upgrade to a link |
-//! | `/standing/GROUP?VOLUME=GENERATION&…` | any node of the cluster | whether this node has taken over |
+//! Answers the [requests](super::dial) of other nodes, and decides who may make them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,60 +6,25 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures::FutureExt;
-use http::header::{CONNECTION, UPGRADE};
+use http::header::UPGRADE;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kube::ResourceExt;
 use litek8s_client::Change;
 use litek8s_daemon::connections::Slot;
 use litek8s_daemon::pki::der_of_pem;
-use litek8s_protocol::local_path::standby::node::Assignment;
 
-use super::groups::{CERTIFICATE, Generations, Group};
+use super::dial::{ROUNDS, STANDING};
 use super::link::PROTOCOL;
-use super::source::Sent;
-use super::takeover;
+use super::nodes::CERTIFICATE;
+use super::standing;
 use crate::host::Host;
-use crate::peer::{self, Link};
+use crate::peer;
+use crate::standby_table::{Generations, Group, Sent};
 use crate::streams::{Body, Document, PeerConnection, Refusal};
 
-const ROUNDS: &str = "rounds";
-const STANDING: &str = "standing";
 /// How long a target waits for the source's watch to bring the same assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Opens the target's end of a link.
-pub(super) async fn connect(host: &Host, name: &str, group: &Group) -> anyhow::Result<Link> {
-    let request = Request::get(uri(ROUNDS, name, &group.assignment));
-    let request = request.header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
-    Link::upgraded(send(host, group, request).await?).await
-}
-
-/// The body of the answer is a [`takeover::Answer`].
-pub(super) async fn ask_standing(
-    host: &Host,
-    name: &str,
-    group: &Group,
-) -> anyhow::Result<Response<Incoming>> {
-    send(host, group, Request::get(uri(STANDING, name, &group.assignment))).await
-}
-
-async fn send(
-    host: &Host,
-    group: &Group,
-    request: http::request::Builder,
-) -> anyhow::Result<Response<Incoming>> {
-    let key =
-        host.standbys.key.get().context("this node has no key for standbys yet: see its agent's log")?;
-    let peer = group.peer.as_ref().context("the other node has left the cluster, or its agent is too old")?;
-    Ok(key.request(peer, request).await?)
-}
-
-fn uri(operation: &str, group: &str, assignment: &Assignment) -> String {
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    query.extend_pairs(assignment.volumes.iter().map(|it| (&it.name, it.generation.to_string())));
-    format!("/{operation}/{group}?{}", query.finish())
-}
 
 /// Serves a connection until it ends or becomes a link. A link no longer counts towards the port's limits, because each
 /// group has only one.
@@ -90,7 +50,7 @@ async fn answer(
     let parsed = parse(uri.path(), uri.query().unwrap_or_default());
     let (operation, name, generations) = parsed.ok_or_else(|| Refusal::no_such_path(uri.path()))?;
     if operation == STANDING {
-        let answer = takeover::answer(host, name, generations).await;
+        let answer = standing::answer(host, name, generations).await;
         let body = answer.and_then(|answer| Ok(serde_json::to_vec(&answer)?));
         let body =
             body.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
@@ -153,10 +113,11 @@ fn is_same(pem: &str, der: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use litek8s_protocol::local_path::standby::node::Member;
+    use litek8s_protocol::local_path::standby::node::{Assignment, Member};
 
     use super::*;
     use crate::peer::{Endpoint, Key};
+    use crate::standby::dial::uri;
 
     #[test]
     fn only_the_assigned_target_gets_the_assigned_generation() {

@@ -13,41 +13,19 @@ use litek8s_protocol::local_path::standby::node::Step;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::groups::Group;
 use super::images::Offer;
 use super::link::Note;
 use super::pace::{Facts, Next, Outcome, Pace};
-use super::takeover::{self, Standing};
+use super::takeover;
 use crate::host::Host;
 use crate::peer::Link;
+use crate::standby_table::{Group, Sent, Standing};
 use crate::volumes::pod_dir::blocking;
-pub(super) use roots::HANDOVER;
 use roots::Roots;
 use sender::Sender;
 
 /// How often a source that runs no round shows that it is alive. The target waits 60 s.
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// What others see of a source.
-#[derive(Clone)]
-pub(super) struct Sent {
-    /// As at the task's start, so its step may be outdated.
-    pub(super) group: Group,
-    /// For a link that the target has opened.
-    pub(super) links: mpsc::Sender<Link>,
-    pub(super) is_connected: bool,
-    /// When the target last connected, or confirmed a round.
-    pub(super) heard: Instant,
-    /// How many links have ended, and last rounds have failed.
-    pub(super) failures: u64,
-    /// The bytes of all rounds.
-    pub(super) written: Arc<AtomicU64>,
-    /// The sum of all pauses.
-    pub(super) paused: Duration,
-    /// The handover whose last round the target has.
-    pub(super) handed_over: Option<Step>,
-    pub(super) standing: Standing,
-}
 
 struct Source<'a> {
     host: &'a Arc<Host>,

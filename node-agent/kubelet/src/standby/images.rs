@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::room::Room;
 use crate::disk::{read_json, write_json};
 use crate::host::Host;
 use crate::pod::{pod_spec, uid};
@@ -78,6 +79,7 @@ fn for_pulls(secret: &Arc<Secret>) -> Arc<Secret> {
 /// The target's side. It holds the images that the source has named last, and tells `report` why one is missing. Never returns.
 pub(super) async fn hold(
     host: &Host,
+    room: &Room,
     group: &str,
     mut wanted: watch::Receiver<Vec<Wanted>>,
     report: impl Fn(Option<String>),
@@ -97,7 +99,7 @@ pub(super) async fn hold(
             else => return std::future::pending().await,
         }
         let pods = wanted.borrow_and_update().clone();
-        let (mut pulled, failure) = pull(host, &pods).await;
+        let (mut pulled, failure) = pull(host, room, &pods).await;
         if let Some(error) = &failure {
             tracing::warn!(group, error, retry = true, "failed to pull an image for a standby, retrying");
             pulled.extend(
@@ -121,13 +123,12 @@ pub(super) async fn hold(
 }
 
 /// Returns the images that the node has now, and the first failure.
-async fn pull(host: &Host, pods: &[Wanted]) -> (Vec<Image>, Option<String>) {
+async fn pull(host: &Host, room: &Room, pods: &[Wanted]) -> (Vec<Image>, Option<String>) {
     let (mut pulled, mut failure) = (Vec::new(), None);
     for Wanted { images, secrets } in pods {
         for (image, policy) in images {
-            let (store, thresholds) = (host.local_volumes.clone(), host.standbys.thresholds.clone());
-            let state_dir = host.state_dir.clone();
-            let room = blocking(move || store.spare(&state_dir, Usage::default(), &thresholds)).await;
+            let (room, state_dir) = (room.clone(), host.state_dir.clone());
+            let room = blocking(move || room.make(&state_dir, Usage::default())).await;
             let policy = if room.is_ok() { policy.as_deref() } else { Some("Never") };
             match host.images.prefetch(image, policy, secrets).await {
                 Ok(image) => pulled.push(image),

@@ -1,7 +1,7 @@
 //! The agents' side of standby copies ([`litek8s_protocol::local_path::standby::node`]).
 //!
 //! ```text
-//! Nodes ─► groups ─┬► source ─► thread ═ link ═► thread ─► target ─► report ─► the node's Lease
+//! Nodes ─► nodes ──┬► source ─► thread ═ link ═► thread ─► target ─► report ─► the node's Lease
 //!          (saved) │    ├ pace: when a round runs            └ images
 //!                  │    ├ drain: holds a pod's deletion
 //!                  │    └ takeover: no second writer
@@ -11,56 +11,41 @@
 //! Each group has a task on both nodes, which decides, and for each link a thread, which has the disk. The target connects.
 //! All of it works from saved state, so rounds go on and resume without a server. Nothing here makes a copy the volume.
 
+mod dial;
 mod drain;
-mod groups;
 mod images;
 mod link;
+mod nodes;
 mod pace;
 mod report;
+mod room;
 mod serve;
 mod source;
+mod standing;
 mod takeover;
 mod target;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use litek8s_protocol::local_path::standby::node::Step;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::Thresholds;
 use crate::disk::entries;
+use crate::eviction::Thresholds;
 use crate::host::Host;
-use crate::peer::Key;
+use crate::standby_table::Kept;
+use crate::volumes::local_path::StandbyCopies;
 use crate::volumes::pod_dir::blocking;
 pub(crate) use drain::{finish_handover, is_drained};
-use groups::Groups;
-use report::Kept;
+use room::Room;
 pub(crate) use serve::serve;
-use source::Sent;
 pub(crate) use takeover::{confirmed, hold, may_fail_over, mount_refusal};
 
-/// In the state directory. It has the node's key, its assignments, and a few small files `GROUP.EXTENSION`.
-const DIRECTORY: &str = "standbys";
 /// The extension of the file by which a target knows its copies.
 const COPIES: &str = "copies";
-
-/// What the tasks of all groups share.
-pub(crate) struct Standbys {
-    directory: PathBuf,
-    /// Those of eviction, from which a standby keeps its distance.
-    thresholds: Thresholds,
-    key: OnceLock<Key>,
-    groups: watch::Sender<Groups>,
-    /// Whether the saved `groups` could not be read, and no server has listed them since.
-    are_groups_lost: AtomicBool,
-    /// By group. Each entry lasts as long as its task.
-    sent: watch::Sender<BTreeMap<String, Sent>>,
-    kept: watch::Sender<BTreeMap<String, Kept>>,
-}
+/// That of the file with the moment of a source's last handover. It exists only if the volumes were synced after that.
+const HANDOVER: &str = "handover";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
@@ -68,37 +53,14 @@ enum Role {
     Target,
 }
 
-impl Standbys {
-    /// Reads the saved assignments, which pods need before they start. Blocks.
-    pub(crate) fn open(state_dir: &Path, thresholds: Thresholds) -> Self {
-        let directory = state_dir.join(DIRECTORY);
-        let saved = groups::load(&directory).inspect_err(|error| {
-            tracing::warn!(%error, "failed to read the node's standbys, so pods with PVCs wait for a server");
-        });
-        Self {
-            directory,
-            thresholds,
-            key: OnceLock::new(),
-            are_groups_lost: saved.is_err().into(),
-            groups: watch::Sender::new(saved.unwrap_or_default()),
-            sent: watch::Sender::default(),
-            kept: watch::Sender::default(),
-        }
-    }
-
-    /// Signals when an assignment changes.
-    pub(crate) fn changes(&self) -> watch::Receiver<Groups> {
-        self.groups.subscribe()
-    }
-
-    fn file(&self, group: &str, extension: &str) -> PathBuf {
-        self.directory.join(format!("{group}.{extension}"))
-    }
+fn copies(host: &Host, group: &str) -> StandbyCopies {
+    StandbyCopies::new(host.local_volumes.clone(), group, host.standbys.file(group, COPIES))
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn run(host: &Arc<Host>) {
-    let standbys = &host.standbys;
+pub(crate) async fn run(host: &Arc<Host>, thresholds: &Thresholds) {
+    let (standbys, room) =
+        (&host.standbys, Room { store: host.local_volumes.clone(), thresholds: thresholds.clone() });
     let directory = standbys.directory.clone();
     let files = blocking(move || entries(directory).unwrap_or_default()).await;
     let files = files.iter().filter(|file| file.extension().is_some_and(|it| it == COPIES));
@@ -106,15 +68,15 @@ pub(crate) async fn run(host: &Arc<Host>) {
     // Before the first report, which waits for them.
     standbys.kept.send_replace(on_disk.iter().map(|group| (group.clone(), Kept::default())).collect());
     tokio::join!(
-        groups::follow(host),
-        groups::announce(host),
+        nodes::follow(host),
+        nodes::announce(host),
         report::publish(host),
-        supervise(host, on_disk)
+        supervise(host, &room, on_disk)
     );
 }
 
 /// Starts a task for each role that the node has in a group. A task ends by itself.
-async fn supervise(host: &Arc<Host>, mut on_disk: BTreeSet<String>) {
+async fn supervise(host: &Arc<Host>, room: &Room, mut on_disk: BTreeSet<String>) {
     let (node, mut changes) = (host.client.node_name(), host.standbys.changes());
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     loop {
@@ -126,11 +88,11 @@ async fn supervise(host: &Arc<Host>, mut on_disk: BTreeSet<String>) {
         let unassigned = std::mem::take(&mut on_disk).into_iter().map(|name| (Role::Target, name));
         for (role, name) in assigned.chain(unassigned) {
             if running.insert((role, name.clone())) {
-                let host = host.clone();
+                let (host, room) = (host.clone(), room.clone());
                 tasks.spawn(async move {
                     match role {
                         Role::Source => source::run(host, &name).await,
-                        Role::Target => target::run(host, &name).await,
+                        Role::Target => target::run(host, room, &name).await,
                     }
                     (role, name)
                 });

@@ -18,12 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{absent, read_json, write_json};
 use crate::host::Host;
+use crate::standby::HANDOVER;
+use crate::standby_table::Group;
 use crate::volumes::local_path::Store;
-use crate::volumes::local_path::standby::groups::Group;
 
-/// The extension of the file with the moment of the last handover. It exists only if the volumes were synced after that.
-pub(in super::super) const HANDOVER: &str = "handover";
-/// That of the file with the [`Identity`] of each volume's directory.
+/// The extension of the file with the [`Identity`] of each volume's directory.
 const IDENTITIES: &str = "roots";
 const SPOOL: &str = "spool";
 

@@ -17,9 +17,9 @@ use tokio::sync::oneshot;
 
 use super::Target;
 use crate::peer::Link;
-use crate::volumes::local_path::standby::link::{FrameReader, LinkThread, Note};
-use crate::volumes::local_path::standby::report::LinkState;
-use crate::volumes::local_path::store::{Label, Place};
+use crate::standby::link::{FrameReader, LinkThread, Note};
+use crate::standby_table::LinkState;
+use crate::volumes::local_path::{Label, Place};
 
 /// How often the moment of an idle standby is stored. After a power cut, the standby seems this much older than it is.
 const IDLE_RECORD_INTERVAL: Duration = Duration::from_mins(10);
@@ -80,9 +80,7 @@ impl Worker {
         });
         let (Place { volumes, state }, label) = (&self.place, serde_json::to_string(&self.label)?);
         let mut receiver = Receiver::open(volumes, state, &label, counters, (input, link))?;
-        let host = &target.host;
-        let check_room =
-            |path: &Path, needed: Usage| host.local_volumes.spare(path, needed, &host.standbys.thresholds);
+        let check_room = |path: &Path, needed: Usage| target.room.make(path, needed);
         let mut recorded_at = Instant::now();
         loop {
             let applied = receiver.next(&check_room)?;
