@@ -47,6 +47,8 @@ pub struct Sender<'a> {
     link: Link<'a>,
     source: Source,
     scratch: PathBuf,
+    /// [`MAX_PAUSE`], unless a test shortens it.
+    pub(super) max_pause: Duration,
     /// Whether the target waits for the end of a round that it must store: the first, or one that was postponed.
     is_unfinished: bool,
     is_broken: bool,
@@ -76,7 +78,8 @@ impl<'a> Sender<'a> {
         let mut link = Link::new(link, compress, None);
         let source =
             Source::connect(volumes, scratch, &mut link).inspect_err(|error| _ = link.fail(error))?;
-        Ok(Self { link, source, scratch: scratch.to_owned(), is_unfinished: true, is_broken: false })
+        let (scratch, max_pause) = (scratch.to_owned(), MAX_PAUSE);
+        Ok(Self { link, source, scratch, max_pause, is_unfinished: true, is_broken: false })
     }
 
     /// Returns when the target has a new moment on its disk, or has been told that nothing has changed.
@@ -123,7 +126,7 @@ impl<'a> Sender<'a> {
             outlet.spool = Some(Spool::new(&self.scratch));
             let mut passes = Passes { source, outlet: &mut outlet, scans: Vec::new() };
             if passes.catch_up()? || passes.outlet.changes > 0 || self.is_unfinished {
-                passes.reach_moment(freeze, &mut round)?;
+                passes.reach_moment(freeze, self.max_pause, &mut round)?;
             } else {
                 round.is_idle = true;
             }
@@ -165,12 +168,17 @@ impl Passes<'_, '_, '_> {
     }
 
     /// Adds the frozen pass, and sends the spool whether or not that has succeeded.
-    fn reach_moment(&mut self, freeze: &dyn Freeze, round: &mut Round) -> Result<(), Failure> {
+    fn reach_moment(
+        &mut self,
+        freeze: &dyn Freeze,
+        max_pause: Duration,
+        round: &mut Round,
+    ) -> Result<(), Failure> {
         let mut result = Ok(());
         for attempt in 1..=MAX_FREEZES {
             let (mut began, mut frozen) = (None, None);
             let thawed = freeze.while_frozen(&mut || {
-                self.outlet.deadline = Some(*began.insert(Instant::now()) + MAX_PAUSE);
+                self.outlet.deadline = Some(*began.insert(Instant::now()) + max_pause);
                 round.moment = Timestamp::now();
                 frozen = Some(self.frozen_pass(attempt == MAX_FREEZES));
                 Ok(())
@@ -187,7 +195,7 @@ impl Passes<'_, '_, '_> {
                 Some(Err(_)) if self.outlet.is_late => {
                     self.source.reset();
                     Err(io::Error::other(format!(
-                        "reading the changed files would stop the application for more than {MAX_PAUSE:?}"
+                        "reading the changed files would stop the application for more than {max_pause:?}"
                     )))
                 }
                 Some(Err(error)) => return Err(error.into()),

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use tempfile::{TempDir, tempdir_in};
@@ -187,6 +188,11 @@ fn random_changes_and_faults_leave_the_stated_moment() {
                 for _ in 0..1000 {
                     let began = Timestamp::now();
                     mutate();
+                    sender.max_pause = if below(4) == 0 {
+                        Duration::from_micros(below(20_000))
+                    } else {
+                        Duration::from_secs(600)
+                    };
                     match sender.round(&freeze, false) {
                         Ok(round) if round.is_idle => assert_eq!(group.describe(&group.source), old),
                         Ok(round) => {
@@ -195,7 +201,10 @@ fn random_changes_and_faults_leave_the_stated_moment() {
                             assert!(round.moment >= began);
                         }
                         Err(_) if sender.is_broken() => return (old, began),
-                        Err(error) => assert_eq!(error.to_string(), "thawed too early"),
+                        Err(error) => {
+                            let causes = ["thawed too early", "would stop the application"];
+                            assert!(causes.iter().any(|cause| error.to_string().contains(cause)), "{error}");
+                        }
                     }
                 }
                 panic!("the fault never came");
@@ -218,7 +227,7 @@ fn a_tree_that_changes_during_the_passes_is_copied_as_it_was_frozen() {
             let mut random = Random(7);
             for _ in (0..100_000).take_while(|_| !is_done.load(Relaxed)) {
                 drop(running.lock().map(|_running| change(&root, &mut random)));
-                std::thread::sleep(std::time::Duration::from_micros(50));
+                std::thread::sleep(Duration::from_micros(50));
             }
         });
         group.connected(|sender| {
@@ -310,4 +319,25 @@ fn an_empty_directory_in_the_place_of_a_volume_does_not_empty_its_standby() {
         before
     });
     assert!(!group.has_advanced(began, &old, &[]));
+}
+
+#[test]
+fn a_freeze_that_is_too_long_is_given_up_and_the_next_round_continues() {
+    let group = Group::new("seq 99999 >a/rows; seq 9 >b/log");
+    let freeze = With(|work: &mut dyn FnMut() -> io::Result<()>| {
+        shell(group.source.path(), "seq 5 >>a/rows; mv b/log b/log.1");
+        work()
+    });
+    group.connected(|sender| {
+        sender.round(&Unused, false).unwrap();
+        let old = group.describe(&group.source);
+        shell(group.source.path(), "seq 3 >a/new");
+        sender.max_pause = Duration::ZERO;
+        let error = sender.round(&freeze, false).unwrap_err();
+        assert!(error.to_string().contains("would stop the application") && !sender.is_broken(), "{error}");
+        assert_eq!(group.describe(&group.target), old);
+        sender.max_pause = MAX_PAUSE;
+        assert!(sender.round(&Unused, false).unwrap().bytes < 20_000);
+    });
+    group.assert_equal();
 }
