@@ -40,7 +40,6 @@ use crate::stats::{PodSample, Sample, Sampler};
 use crate::table::PodView;
 pub(crate) use claims::check_not_stopped;
 use disk::Disk;
-pub(crate) use growth::Source;
 use ranking::{Candidate, victim};
 use reports::Reports;
 pub(crate) use reserve::remove_reserve;

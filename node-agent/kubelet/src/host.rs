@@ -12,7 +12,7 @@ use litek8s_pod_worker::Record;
 use litek8s_runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::eviction::Source;
+use crate::disk_source::Source;
 use crate::fence_renewals::Renewals;
 use crate::freeze_lock::FreezeLock;
 use crate::images::Images;
@@ -24,9 +24,8 @@ use crate::pod::{PodContext, field_path};
 use crate::standby_table::Standbys;
 use crate::start_queue::StartQueue;
 use crate::table::PodTable;
-use crate::volumes::PodVolumes;
 use crate::volumes::local_path::Store;
-use crate::volumes::local_path::space::Fill;
+use crate::volumes::{Fill, PodVolumes};
 use crate::{ClusterDns, PodNetwork};
 
 /// The directory in the agent's state directory that has one directory for each pod, named by its UID.

@@ -144,7 +144,7 @@ impl Kubelet {
         host.client.diagnostics().register(move || table.diagnose());
         let (sampler, thresholds) = (self.lookup.sampler.clone(), self.config.options.eviction_hard.clone());
         let eviction = Eviction { host: host.clone(), sampler, thresholds, pressure };
-        let space = volumes::local_path::space::run(&host, &self.config.options.eviction_hard);
+        let space = crate::space::run(&host, &self.config.options.eviction_hard);
         let eviction = futures::future::join(eviction.run(), space);
         let report = async {
             loop {

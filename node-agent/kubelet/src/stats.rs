@@ -2,6 +2,7 @@
 
 mod cadvisor;
 mod files;
+mod fill;
 mod proc;
 mod prometheus;
 mod summary;

@@ -38,7 +38,7 @@ pub(crate) use saved::PodObjects;
 pub(crate) use slow::SlowWarning;
 pub(crate) use source::{VolumeSource, used_volumes};
 pub use stats::EmptyDirUsage;
-pub(crate) use stats::{Amounts, VolumeStats};
+pub(crate) use stats::{Amounts, Fill, VolumeStats};
 
 use crate::objects::Objects;
 use crate::plugins::Plugins;

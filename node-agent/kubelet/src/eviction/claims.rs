@@ -19,8 +19,9 @@ use litek8s_command::output::describe_size;
 use litek8s_podspec::claim_name;
 use litek8s_protocol::local_path::inventory::{VOLUME_PRESSURE, claim_of};
 
+use super::Signal;
 use super::forecast::step;
-use super::{Signal, Source};
+use crate::disk_source::Source;
 use crate::host::Host;
 use crate::pod::{is_critical, is_written, name, namespace, pod_spec};
 use crate::table::PodView;

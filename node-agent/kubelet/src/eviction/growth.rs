@@ -2,14 +2,13 @@
 //! stopped while the disk is above its threshold.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use litek8s_volume::usage::Recent;
 
 use super::Signal;
 use super::forecast::{fast_rate, per_second, step};
+use crate::disk_source::Source;
 
 /// How long a fast writer stays a suspect while the disk hardly changes.
 const MEMORY: Duration = Duration::from_secs(3);
@@ -17,34 +16,6 @@ const MEMORY: Duration = Duration::from_secs(3);
 const SHARE_DIVISOR: u64 = 4;
 /// On a short disk, a pod's own files may slowly grow by the threshold divided by this.
 const POD_DIVISOR: u64 = 4;
-
-/// Files that are measured together.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
-    /// The volume of the claim `NAMESPACE/NAME`.
-    Claim(String),
-    /// The directory that pods mount as a `hostPath` volume with this path.
-    HostPath(PathBuf),
-    /// The ephemeral storage of the pod with this UID.
-    Pod(String),
-}
-
-impl Source {
-    /// Whether its files stay when its writers are evicted.
-    pub(super) fn is_persistent(&self) -> bool {
-        !matches!(self, Self::Pod(_))
-    }
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Claim(claim) => write!(f, "the PVC {claim}"),
-            Self::HostPath(path) => write!(f, "the hostPath {}", path.display()),
-            Self::Pod(uid) => write!(f, "the pod with the UID {uid}"),
-        }
-    }
-}
 
 /// One walk through a source's files.
 #[derive(Debug, Clone, Copy)]

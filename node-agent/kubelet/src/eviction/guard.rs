@@ -15,12 +15,12 @@ use tokio::time::{Instant, sleep};
 use super::claims::Shortage;
 use super::disk::Disk;
 use super::forecast::{Forecast, Outlook};
-use super::growth::Source;
 use super::reports::{Report, Reports};
 use super::reserve::{Reserve, Usage};
 use super::survey::Survey;
 use super::writers::Writers;
 use super::{DISK_SIGNALS, EVICTION_TIMEOUT, Signal, TRANSITION_PERIOD, Thresholds, message};
+use crate::disk_source::Source;
 use crate::host::Host;
 use crate::machine::Supply;
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Pod;
 use litek8s_podspec::{Resources, container_requests};
 
-use super::{Signal, Source, Thresholds};
+use super::{Signal, Thresholds};
+use crate::disk_source::Source;
 use crate::machine::{Supply, signed, unsigned};
 
 /// An amount of a resource in canonical form, such as `100Mi`.

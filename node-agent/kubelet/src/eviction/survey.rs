@@ -13,8 +13,9 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::disk::Disk;
 use super::forecast::{Outlook, step};
-use super::growth::{Growth, Measurement, Onset, Source};
+use super::growth::{Growth, Measurement, Onset};
 use super::{Signal, claims, host_paths, storage};
+use crate::disk_source::Source;
 use crate::pod::{is_critical, uid};
 use crate::table::PodView;
 

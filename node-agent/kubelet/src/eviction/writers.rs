@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::forecast::{Outlook, step};
-use super::growth::Source;
 use super::{EVICTION_TIMEOUT, claims, request_eviction};
+use crate::disk_source::Source;
 use crate::host::Host;
 use crate::pod::{is_critical, name, uid};
 use crate::table::PodView;

@@ -63,7 +63,7 @@ impl VolumeSample {
             for volume in &mut volumes {
                 let claim = volume.claim.as_ref().map(|claim| format!("{}/{claim}", namespace(&view.pod)));
                 if let Some(fill) = claim.and_then(|claim| host.claim_fills.borrow().get(&claim).copied()) {
-                    volume.bytes = volume.bytes.map(|disk| fill.or_fuller(disk));
+                    volume.bytes = volume.bytes.map(|disk| super::fill::shown(fill, disk));
                 }
             }
             (uid(&view.pod).to_owned(), (namespace(&view.pod).to_owned(), volumes))

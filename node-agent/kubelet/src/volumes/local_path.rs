@@ -6,7 +6,6 @@ mod mount;
 pub(crate) mod pull;
 pub(crate) mod report;
 pub(crate) mod restore;
-pub(crate) mod space;
 mod store;
 pub(crate) mod transfer;
 mod trash;

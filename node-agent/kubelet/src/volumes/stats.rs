@@ -36,6 +36,14 @@ pub(crate) struct Amounts {
     pub(crate) available: u64,
 }
 
+/// A local volume against its claim, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Fill {
+    /// It may exceed the capacity.
+    pub(crate) used: u64,
+    pub(crate) capacity: u64,
+}
+
 /// One claim, CSI volume or volume in memory. What its driver does not say is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VolumeStats {

@@ -1,12 +1,7 @@
 //! Tells the cluster how much room the node has for local volumes and what each one uses, and warns of a volume that has
 //! outgrown its claim. It limits nothing: the eviction guard is what stops a writer.
-//!
-//! # Reasons: Volumes
-//!
-//! - `VolumeOutgrown`: A local volume holds more than its PVC asks for.
 
 mod claims;
-mod fill;
 mod news;
 mod pace;
 
@@ -23,13 +18,12 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use super::{Store, annotate, check_mounted};
 use crate::eviction::{Signal, Thresholds};
 use crate::host::Host;
 use crate::machine::{self, Supply};
+use crate::volumes::local_path::{Store, annotate, check_mounted};
 use crate::volumes::pod_dir::blocking;
 use claims::Claims;
-pub(crate) use fill::Fill;
 use pace::Pace;
 
 /// How often the disks' free space is read.

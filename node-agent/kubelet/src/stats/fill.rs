@@ -1,31 +1,21 @@
 //! What the statistics say of a local volume. It has two limits, its claim and its disk, and they show the one that
 //! matters. Pure.
 
-use crate::volumes::Amounts;
+use crate::volumes::{Amounts, Fill};
 
 /// The percentage of free space below which the usual alert, `KubePersistentVolumeFillingUp`, looks at a volume.
 const LOW_PERCENT: u128 = 15;
 
-/// A volume against its claim, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fill {
-    /// It may exceed the capacity.
-    pub(crate) used: u64,
-    pub(crate) capacity: u64,
-}
-
-impl Fill {
-    /// The claim's amounts, unless the `disk` has less left than the claim, or is nearly full and fuller than the claim.
-    pub(crate) fn or_fuller(self, disk: Amounts) -> Amounts {
-        let available = self.capacity.saturating_sub(self.used);
-        let [disk_free, disk_total, free, total] =
-            [disk.available, disk.total, available, self.capacity].map(u128::from);
-        let is_low = disk_free * 100 < disk_total * LOW_PERCENT;
-        if disk_free < free || (is_low && disk_free * total < free * disk_total) {
-            return disk;
-        }
-        Amounts { total: self.capacity, used: self.used, available }
+/// The claim's amounts, unless the `disk` has less left than the claim, or is nearly full and fuller than the claim.
+pub(super) fn shown(claim: Fill, disk: Amounts) -> Amounts {
+    let available = claim.capacity.saturating_sub(claim.used);
+    let [disk_free, disk_total, free, total] =
+        [disk.available, disk.total, available, claim.capacity].map(u128::from);
+    let is_low = disk_free * 100 < disk_total * LOW_PERCENT;
+    if disk_free < free || (is_low && disk_free * total < free * disk_total) {
+        return disk;
     }
+    Amounts { total: claim.capacity, used: claim.used, available }
 }
 
 #[cfg(test)]
@@ -36,7 +26,7 @@ mod tests {
     fn a_claim_with_room_never_hides_a_disk_without() {
         let shown = |used, capacity, available| {
             let disk = Amounts { total: 1000, used: 1000 - available, available };
-            let Amounts { total, used, available } = Fill { used, capacity }.or_fuller(disk);
+            let Amounts { total, used, available } = super::shown(Fill { used, capacity }, disk);
             [total, used, available]
         };
         assert_eq!(shown(1, 10, 300), [10, 1, 9]);

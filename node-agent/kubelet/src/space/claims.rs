@@ -1,4 +1,8 @@
 //! The PVCs of the local volumes that this node's pods use, which are the only ones that it may read.
+//!
+//! # Reasons: Volumes
+//!
+//! - `VolumeOutgrown`: A local volume holds more than its PVC asks for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +15,11 @@ use litek8s_command::output::describe_size;
 use litek8s_podspec::quantity::units;
 use litek8s_protocol::local_path::NODE;
 
-use super::{Fill, INTERVAL};
+use super::INTERVAL;
 use crate::host::Host;
 use crate::machine::unsigned;
 use crate::table::PodView;
+use crate::volumes::Fill;
 
 /// By the name of the volume.
 #[derive(Default)]
