@@ -101,7 +101,7 @@ impl Restic {
         let result = match self.attempt(sources, parents, workload) {
             // The parent has been deleted, or is on another of the disks that take turns.
             Err(failure) if has_parent && failure.reason == Reason::Failed => {
-                sources.iter().for_each(|source| parents.remove(&source.directory));
+                sources.iter().for_each(|source| drop(parents.take(&source.directory)));
                 return self.unlock().and_then(|()| self.back_up(sources, parents, workload));
             }
             // Much can change during a first upload of hours. All that is in the repository now, so the second is short.

@@ -16,19 +16,15 @@ impl Parents {
         self.all().contains_key(directory)
     }
 
-    /// The snapshot's ID, if the directory had this `digest` then. It is forgotten until a backup has succeeded with it.
-    pub(super) fn take(&self, directory: &Path, digest: Digest) -> Option<String> {
-        self.all().remove(directory).filter(|(stored, _)| *stored == digest).map(|(_, id)| id)
+    /// The digest of what the snapshot holds, and its ID. Both are forgotten until a backup has succeeded with them.
+    pub(super) fn take(&self, directory: &Path) -> Option<(Digest, String)> {
+        self.all().remove(directory)
     }
 
     pub(super) fn insert(&self, directory: &Path, digest: Digest, id: String) {
         let mut all = self.all();
         all.retain(|directory, _| directory.exists());
         all.insert(directory.to_owned(), (digest, id));
-    }
-
-    pub(super) fn remove(&self, directory: &Path) {
-        self.all().remove(directory);
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<PathBuf, (Digest, String)>> {

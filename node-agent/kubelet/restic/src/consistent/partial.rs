@@ -60,15 +60,16 @@ impl<'a> Partial<'a> {
     ) -> Result<Self, Failure> {
         let (id, baseline, survey, unreadable) = Default::default();
         let mut this = Self { restic, source, parents, workload, id, baseline, survey, unreadable };
+        if let Some((digest, id)) = parents.take(&source.directory)
+            && let Some((survey, baseline)) = this.confirm(digest)?
+        {
+            return Ok(Self { id, baseline, survey, ..this });
+        }
         let mut has_large_file = false;
         (this.survey, this.baseline) = this.scan(&mut |entry| {
             has_large_file |= entry.stat.st_size >= LARGE_FILE;
             Ok(())
         })?;
-        if let Some(id) = parents.take(&source.directory, this.baseline.digest()) {
-            (this.id, this.survey.has_changed) = (id, false);
-            return Ok(this);
-        }
         let total = this.survey.length;
         let progress = &|done| workload.report(Progress::new(Phase::Uploading, done, total.max(done)));
         progress(0);
@@ -134,11 +135,7 @@ impl<'a> Partial<'a> {
                     return Ok(());
                 }
                 Event::Unreadable(_) => true,
-                Event::AllRead => {
-                    let check = &mut |_: &Entry<'_>| self.restic.check_cancelled().map_err(io::Error::other);
-                    let is_unchanged = self.source.tree()?.is_unchanged(self.baseline.digest(), check);
-                    !is_unchanged.map_err(|error| self.source.failure(error))?
-                }
+                Event::AllRead => self.confirm(self.baseline.digest())?.is_none(),
             };
             if is_spoilt {
                 Err(Failure::new(Reason::Cancelled, "it has changed"))
@@ -148,7 +145,7 @@ impl<'a> Partial<'a> {
         });
         if lacks_file {
             // With this parent, every backup would read that file again.
-            self.parents.remove(&self.source.directory);
+            self.parents.take(&self.source.directory);
         }
         if is_spoilt { self.restic.unlock().map(|()| None) } else { result.map(Some) }
     }
@@ -204,6 +201,16 @@ impl<'a> Partial<'a> {
         let mut saved = Saved::new(tags.claim, id, Time(moment), *bytes);
         saved.has_exclusions = !tags.excluded.is_empty();
         Ok(saved)
+    }
+
+    /// `None` unless the directory still has this `digest`.
+    fn confirm(&self, digest: changes::Digest) -> Result<Option<(Survey, Baseline)>, Failure> {
+        let mut survey = Survey::default();
+        let baseline = self.source.tree()?.confirm(digest, &mut |entry| {
+            survey.add(entry, false);
+            self.restic.check_cancelled().map_err(io::Error::other)
+        });
+        Ok(baseline.map_err(|error| self.source.failure(error))?.map(|baseline| (survey, baseline)))
     }
 
     fn scan(

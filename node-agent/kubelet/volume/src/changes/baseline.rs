@@ -33,7 +33,7 @@ pub(super) fn stamp(path: &Path, stat: &Stat) -> Stamp {
 pub struct Digest(u64);
 
 impl Digest {
-    pub(super) fn add(&mut self, stamp: Stamp) {
+    fn add(&mut self, stamp: Stamp) {
         self.0 = self.0.wrapping_add(u64::from_be_bytes(stamp));
     }
 }
@@ -48,7 +48,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// For [`Tree::is_unchanged`](super::Tree::is_unchanged).
+    /// For [`Tree::confirm`](super::Tree::confirm).
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.digest

@@ -141,13 +141,14 @@ impl Tree {
         stamps.finish()
     }
 
-    /// Whether the tree has exactly the files of the baseline that has this `digest`, all of them unchanged.
-    pub fn is_unchanged(&self, digest: Digest, visit: Visit<'_>) -> io::Result<bool> {
-        let mut found = Digest::default();
-        let visit = &mut |entry: &Entry<'_>| visit(entry).map(|()| found.add(entry.stamp));
+    /// The baseline that has this `digest`, if the tree still has exactly its files, all unchanged. It reads no `/proc`,
+    /// because those files were settled.
+    pub fn confirm(&self, digest: Digest, visit: Visit<'_>) -> io::Result<Option<Baseline>> {
+        let mut stamps = Collector::new(self.temporary.as_deref());
+        let visit = &mut |entry: &Entry<'_>| visit(entry).and_then(|()| stamps.push(entry.stamp));
         let mut scan = Scan { tree: self, writers: Writers::Running, visit };
         scan.subtree(open_directory(&self.root)?.as_fd(), Path::new(""))?;
-        Ok(found == digest)
+        Ok(Some(stamps.finish()?).filter(|baseline| baseline.digest() == digest))
     }
 
     /// Shows `visit` the files that `change` names. Returns false if its path leads to nothing.
