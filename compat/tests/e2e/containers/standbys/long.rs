@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, within};
-use litek8s_lab::{Layout, Role, Runtime};
+use litek8s_lab::{Role, Runtime};
 use nix::sys::signal::Signal;
 
 use super::application::{Application, Kind};
-use super::{NODE_1, NODE_2, cluster};
+use super::{NODE_1, NODE_2};
 use crate::containers::newest_copy::{advice, follow, restore_server, save_server};
 
 /// The application, with a current standby on the second node.
@@ -30,7 +30,7 @@ fn with_standby(cluster: &Cluster) -> Result<Application<'_>> {
 /// The snapshot has the volumes on the node that keeps the standby by now.
 #[tokio::test]
 async fn a_restored_server_neither_starts_nor_copies_the_older_data() -> Result<()> {
-    let cluster = cluster("standbyold", Layout::lan(2)).await?;
+    let cluster = Cluster::with_pods("standbyold", 2, Runtime::Auto, &["busybox"]).await?;
     let app = with_standby(&cluster)?;
     save_server(&cluster)?;
     app.move_to(&NODE_2)?;
