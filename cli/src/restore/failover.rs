@@ -59,7 +59,7 @@ pub(super) async fn restore(client: &Client, request: &Request, consent: Consent
         return Ok(Handled::default());
     }
     for failover in &failovers {
-        outln!("{}", plan::describe(&cluster, failover));
+        plan::describe(&cluster, failover).lines().for_each(|line| outln!("{line}"));
         // No reason to refuse: a pod on a lost node keeps its old template until the failover deletes it.
         let claim = Claim::parse(failover.claims().first().unwrap_or(&"")).map_err(|cause| anyhow!(cause))?;
         if let Err(error) = check_fit(client, &claim, &failover.target).await {
@@ -128,7 +128,7 @@ async fn apply(client: &Client, failovers: &[Failover]) -> Result<()> {
     let mut failed = Vec::new();
     for (failover, takeover) in failovers.iter().zip(takeovers) {
         match async { takeover?.wait().await }.await {
-            Ok(()) => outln!("{}", plan::describe_result(failover)),
+            Ok(()) => plan::describe_result(failover).lines().for_each(|line| outln!("{line}")),
             Err(error) => failed.push(format!("{}: {error:#}", failover.claims().join(" and "))),
         }
     }
