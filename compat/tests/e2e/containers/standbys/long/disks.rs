@@ -94,7 +94,11 @@ async fn a_volume_whose_disk_is_missing_does_not_empty_its_standby() -> Result<(
     cluster.lab.reboot(&NODE_1).await?;
     cluster.api().within(TIMEOUT).await_event("reason=FailedMount", "is missing")?;
     app.await_status("a standby that is behind", |status| status.state == "Behind")?;
-    restore(&cluster, "litek8s restore claim first second")?;
+    // While the volume's node is alive, the owner has to name the standby.
+    let refusal =
+        restore(&cluster, "litek8s restore claim first").err().context("it has chosen")?.to_string();
+    let (_, point) = refusal.trim().rsplit_once("--point ").with_context(|| refusal.clone())?;
+    restore(&cluster, &format!("litek8s restore claim first --point {point}"))?;
     ensure!(app.await_failover(&NODE_1)? == NODE_2);
     cluster.passed()
 }
