@@ -17,10 +17,13 @@ use litek8s_protocol::peer::Ticket;
 use rustls::StreamOwned;
 use tokio_rustls::TlsStream;
 
-use super::dial;
+use super::dial::{self, DialError};
 
 /// That of [`litek8s_volume::replica`]. An agent of 0.4.0 has another, and the command then copies the volume itself.
 pub(super) const PROTOCOL: &str = "litek8s-volume/2";
+/// Why a source refuses another protocol.
+pub(super) const OTHER_PROTOCOL: &str =
+    "the two nodes run releases of litek8s that move volumes differently; upgrade the older node";
 /// How long each end may be silent. Both write every second, but for a target that syncs or erases its trash.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);
 const TARGET_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -42,7 +45,14 @@ impl Link {
     /// The target's end.
     pub(crate) async fn connect(ticket: &Ticket) -> anyhow::Result<Self> {
         let request = Request::get("/").header(CONNECTION, "upgrade").header(UPGRADE, PROTOCOL);
-        Self::upgraded(dial::request(ticket, request).await?).await
+        let mut response = dial::request(ticket, request).await;
+        // An agent of 0.4.0 refuses another protocol in these words.
+        if let Err(DialError::Refused { cause, .. }) = &mut response
+            && cause.trim_end() == "the ticket is for something else"
+        {
+            OTHER_PROTOCOL.clone_into(cause);
+        }
+        Self::upgraded(response?).await
     }
 
     /// The same, from the answer to a request for an upgrade.

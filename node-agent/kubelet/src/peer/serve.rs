@@ -87,8 +87,11 @@ impl Peers {
                 }
             })
         } else if let Purpose::ReadVolume { path, claim } = purpose.clone()
-            && request.headers().get(UPGRADE).is_some_and(|it| it == link::PROTOCOL)
+            && let Some(protocol) = request.headers().get(UPGRADE)
         {
+            if protocol != link::PROTOCOL {
+                return Err(Refusal::new(StatusCode::FORBIDDEN, link::OTHER_PROTOCOL));
+            }
             let (connection, backend) = (connection.clone(), backend.clone());
             Ok(upgrade(request, link::PROTOCOL, move |link| {
                 // The agent's exit would wait for one of the runtime's threads.

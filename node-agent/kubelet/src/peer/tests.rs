@@ -173,6 +173,13 @@ async fn a_ticket_serves_one_purpose_of_a_member_at_one_agent() {
 }
 
 #[tokio::test]
+async fn a_target_with_another_protocol_is_told_to_upgrade() {
+    let request = http::Request::get("/").header(http::header::UPGRADE, "litek8s-volume/1");
+    let error = dial::request(&granted("n2", volume()).await.unwrap(), request).await.unwrap_err();
+    assert!(error.to_string().contains("upgrade the older node"), "{error}");
+}
+
+#[tokio::test]
 async fn a_move_ends_when_its_target_leaves_the_cluster() {
     let purpose = Purpose::ReadVolume { path: "/endless".to_owned(), claim: "a/b".to_owned() };
     let link = Link::connect(&granted("leaving", purpose).await.unwrap()).await.unwrap();
