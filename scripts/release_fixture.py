@@ -57,6 +57,7 @@ FORMATS = {
     "devices": "node-agent/kubelet/plugins/src/devices/checkpoint.rs",
     "standby-assignments": "node-agent/kubelet/src/standby_table/groups.rs",
     "standby-copies": "node-agent/kubelet/src/volumes/local_path/store/standby.rs",
+    "standby-moment": "node-agent/kubelet/volume/src/replica/state.rs",
     "kubelet-root": "node-agent/kubelet/src/root.rs",
     "move-archive": "node-agent/kubelet/volume/src/archive/format.rs",
     "gateway-clients": "node-agent/src/gateway_clients/local.rs",
@@ -136,9 +137,11 @@ def remove_secrets(directory: Path) -> list[bytes]:
     """Puts a placeholder into every file that holds a key or a token. Returns pieces of what they held."""
     pieces = []
     for path in directory.rglob("*"):
-        holds_secret = path.name.endswith((".key", "-token", ".kubeconfig")) and not path.is_symlink()
+        holds_secret = path.name.endswith((".key", "key.pem", "-token", ".kubeconfig")) and not path.is_symlink()
         if holds_secret and not path.read_text().startswith("placeholder"):
-            pieces.append(max(path.read_bytes().split(), key=len)[-32:])
+            # A certificate may come before the key, and is public.
+            secret = path.read_bytes().rpartition(b"BEGIN PRIVATE KEY")[2]
+            pieces.append(max(secret.split(), key=len)[-32:])
             path.write_text(f"placeholder for {path.name}\n")
     return pieces
 

@@ -68,7 +68,36 @@ pub(crate) fn save(directory: &Path, groups: Groups) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use litek8s_protocol::local_path::standby::node::Step;
+
     use super::*;
+
+    #[test]
+    fn the_assignments_of_a_release_are_read() {
+        let state = tempfile::tempdir().unwrap();
+        let released = include_str!("../../../../compat/releases/standby-assignments.json");
+        std::fs::write(state.path().join("assignments.json"), released).unwrap();
+        let groups = load(state.path()).unwrap();
+        assert_eq!(
+            Vec::from_iter(groups.values().map(|group| group.assignment.step.clone())),
+            [Step::Follow, Step::HandOver("1".to_owned()), Step::FailOver("2".to_owned()), Step::Discard]
+        );
+        let Group { assignment, peer } = groups["a"].clone();
+        assert_eq!((assignment.source.as_str(), assignment.target.as_str()), ("node-1", "node-2"));
+        let member = Member {
+            name: "pvc-1".to_owned(),
+            claim: "kept/notes".to_owned(),
+            generation: 2,
+            source_path: "/srv/a/pvc-1_kept_notes".to_owned(),
+            target_path: "/srv/b/pvc-1_kept_notes".to_owned(),
+            is_returned: true,
+            max_loss_seconds: Some(60),
+        };
+        assert_eq!(assignment.volumes, [member]);
+        let Endpoint { node, addresses, certificate } = peer.unwrap();
+        assert_eq!(format!("{node} {addresses:?}"), "node-1 [192.0.2.1:10250, [2001:db8::1]:10250]");
+        litek8s_daemon::pki::der_of_pem(&certificate).unwrap();
+    }
 
     #[test]
     fn a_damaged_file_does_not_count_as_empty() {

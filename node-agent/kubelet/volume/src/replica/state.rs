@@ -129,3 +129,25 @@ impl State {
 pub(super) fn explain(error: &io::Error, verb: &str, path: &Path) -> io::Error {
     io::Error::new(error.kind(), format!("failed to {verb} {}: {error}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_moment_of_a_release_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../compat/releases/standby-moment.bin");
+        std::fs::copy(released, directory.path().join("moment")).unwrap();
+        let copy = |name: &str, inode, created| {
+            let root = format!("/srv/.standby/group/{name}").into_bytes();
+            StoredCopy { name: name.to_owned(), root, inode, created }
+        };
+        let expected = Stored {
+            moment: "2027-01-01T00:00:00.5Z".parse().unwrap(),
+            label: "label".to_owned(),
+            copies: vec![copy("a", 11, 1000), copy("b", 12, 2000)],
+        };
+        assert_eq!(State::read(directory.path()).unwrap().unwrap().stored().unwrap(), expected);
+    }
+}

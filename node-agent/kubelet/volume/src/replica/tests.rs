@@ -1,5 +1,6 @@
 //! Both ends of a move on a real file system. Owners and devices need root.
 
+mod released;
 mod standby;
 mod trees;
 

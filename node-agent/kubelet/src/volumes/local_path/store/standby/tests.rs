@@ -124,3 +124,26 @@ fn an_idle_moment_counts_only_for_the_round_that_it_followed() {
     node.copies.record_idle(Timestamp::MIN, Timestamp::MAX).unwrap();
     assert_eq!(node.moment(), Some(MOMENT));
 }
+
+#[test]
+fn the_record_of_a_release_is_read() {
+    let state = tempfile::tempdir().unwrap();
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/releases/standby-copies.json");
+    let copies = StandbyCopies::new(Store::new(state.path(), None), "a", released.into());
+    let Record { label, state, folders, named, idle, .. } = copies.read().unwrap().unwrap();
+    let member = Member {
+        name: "pvc-1".to_owned(),
+        claim: "kept/notes".to_owned(),
+        generation: 2,
+        source_path: "/srv/a/pvc-1_kept_notes".to_owned(),
+        target_path: "/srv/b/pvc-1_kept_notes".to_owned(),
+        is_returned: true,
+        max_loss_seconds: Some(60),
+    };
+    assert_eq!(label, Label { source: "node-1".to_owned(), volumes: vec![member] });
+    assert_eq!(state, Path::new("/srv/b/.standby/a/.state"));
+    assert_eq!(folders, BTreeSet::from([PathBuf::from("/srv/b")]));
+    assert_eq!(named, Some(Step::FailOver("2".to_owned())));
+    let time = |text: &str| text.parse::<Timestamp>().unwrap();
+    assert_eq!(idle, Some((time("2027-01-01T00:00:00.5Z"), time("2027-01-01T00:01:00Z"))));
+}
