@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use litek8s_compat::{Cluster, within};
-use litek8s_lab::{Direction, Home, Layout, Member, Role, Shape};
+use litek8s_lab::{Direction, Layout, Member, Role, Shape};
 use tokio::time::sleep;
 
 use super::super::application::{Application, Kind, TIMEOUT};
 use super::super::{NODE_1, NODE_2, cluster, fail_over_as_advised, sent_bytes};
 use super::with_standby;
-use crate::containers::newest_copy::advice;
+use crate::containers::newest_copy::{advice, follow, restore};
 
 /// Longer than a lease.
 const OBSERVATION: Duration = Duration::from_secs(25);
@@ -18,8 +18,8 @@ const OBSERVATION: Duration = Duration::from_secs(25);
 #[tokio::test]
 async fn between_sites_text_is_compressed_and_a_fast_writer_only_falls_behind() -> Result<()> {
     const TEXT_BYTES: u64 = 16_000_000;
-    let layout = Layout { homes: vec![Home { nodes: 1, ..Home::default() }; 2], ..Layout::lan(0) };
-    let cluster = cluster("standbyfar", layout).await?;
+    // Two homes need a relay to find each other, and the server's node is one.
+    let cluster = cluster("standbyfar", Layout::homes()).await?;
     let app = with_standby(&cluster)?;
     let before = sent_bytes(&cluster, &NODE_1)?;
     app.shell(&format!(
@@ -41,8 +41,12 @@ async fn between_sites_text_is_compressed_and_a_fast_writer_only_falls_behind() 
     advice(&cluster, "StandbyBehind")?;
     app.await_writes()?;
     app.await_status("a round to end all the same", |status| status.moment > behind.moment)?;
+
+    // A node that is alone in its site is never declared dead, so the command is among the fixes for its site.
     cluster.lab.power_off(&NODE_1).await?;
-    fail_over_as_advised(&cluster)?;
+    let fix = advice(&cluster, "SiteCutOff")?;
+    let command = fix.split('`').find(|text| text.starts_with("litek8s restore claim"));
+    restore(&cluster, command.with_context(|| fix.clone())?)?;
     ensure!(app.await_failover(&NODE_1)? == NODE_2);
     cluster.passed()
 }
@@ -146,9 +150,9 @@ async fn a_standby_that_would_lose_too_much_is_used_only_on_request() -> Result<
     lab.power_off(&NODE_1).await?;
     lab.start(&NODE_2).await?;
     app.await_status("the reason", |status| status.obstacle.contains("max-loss"))?;
-    advice(&cluster, "NoAutomaticFailover")?;
+    let fix = advice(&cluster, "NoAutomaticFailover")?;
     ensure!(app.diverged()?.is_empty() && app.writer()? == NODE_1);
-    fail_over_as_advised(&cluster)?;
+    follow(&cluster, &fix)?;
     ensure!(app.await_failover(&NODE_1)? == NODE_2);
     cluster.passed()
 }
