@@ -166,6 +166,7 @@ def database_rows(binary: Path, megabytes: int, seconds: int) -> Iterator[Row]:
         while not load.done():
             ages.append(database.age("node-2"))
             time.sleep(SAMPLE_INTERVAL)
+        with_standby = load.result()
         pin(cluster, dict.fromkeys(("server", "node-1", "node-2"), cores))
         there, back = database.drain("node-1", "node-2"), database.drain("node-2", "node-1")
         outage, lost = database.die("node-1", "node-2")
@@ -173,8 +174,8 @@ def database_rows(binary: Path, megabytes: int, seconds: int) -> Iterator[Row]:
     yield Row("… lost at the one real death", "s", [lost])
     yield Row("automatic failover, until the database answers", "s", [outage])
     yield Row("a drain, without the database's stop and start, beside the way back", "s", [there, back])
-    yield Row("transactions with a standby, beside none", "/s", [load.result(), without])
-    yield Row("… their ratio", "×", [load.result() / without])
+    yield Row("transactions with a standby, beside none", "/s", [with_standby, without])
+    yield Row("… their ratio", "×", [with_standby / without])
 
 
 def p95(samples: list[float]) -> float:

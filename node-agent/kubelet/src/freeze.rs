@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use litek8s_runtime::{Freeze, RuntimeError, Sandbox};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -13,7 +14,7 @@ use crate::freeze_lock::claims_of;
 use crate::host::Host;
 use crate::table::PodView;
 
-/// How long a freeze waits for containers that are being started, and for another freeze.
+/// How long a freeze waits for containers and commands that are being started, and for another freeze.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_DURATION: Duration = Duration::from_secs(600);
 
@@ -21,7 +22,7 @@ const MAX_DURATION: Duration = Duration::from_secs(600);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
     #[error(
-        "timed out after {WAIT_TIMEOUT:?} waiting for a container to start or for another freeze to finish"
+        "timed out after {WAIT_TIMEOUT:?} waiting for a container or a command to start, or for another freeze to finish"
     )]
     Busy,
     #[error("failed to freeze the pods: {0}")]
@@ -47,8 +48,12 @@ pub(crate) async fn freeze(
 ) -> Result<Frozen, FreezeError> {
     let exclusive = tokio::time::timeout(WAIT_TIMEOUT, host.freezes.begin_freeze(claims)).await;
     let exclusive = exclusive.map_err(|_| FreezeError::Busy)?;
-    let (pods, timeout, start) = (users(host, claims), timeout.min(MAX_DURATION), Instant::now());
+    let pods = users(host, claims);
+    let no_execs = join_all(Vec::from_iter(sandboxes(&pods).map(Sandbox::hold_execs)));
+    let no_execs = tokio::time::timeout(WAIT_TIMEOUT, no_execs).await.map_err(|_| FreezeError::Busy)?;
+    let (timeout, start) = (timeout.min(MAX_DURATION), Instant::now());
     let freeze = Freeze::start(sandboxes(&pods).cloned().collect(), timeout).await?;
+    drop(no_execs);
     let (deadline, (thaw, is_done)) = (start + timeout, oneshot::channel());
     // A task, so that probes and starts go on at the deadline even if the caller hangs in a disk.
     let outcome = tokio::spawn(async move {

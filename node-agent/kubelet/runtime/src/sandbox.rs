@@ -56,6 +56,8 @@ struct Inner {
     destroyed: AtomicBool,
     /// Whether it is part of a [`Freeze`].
     frozen: tokio::sync::watch::Sender<bool>,
+    /// Read while the OCI runtime starts a command, which it refuses in a frozen container.
+    exec_starts: tokio::sync::RwLock<()>,
     /// The task that keeps `state` current.
     _watcher: JoinSet<()>,
 }
@@ -164,9 +166,8 @@ impl Sandbox {
 
     /// Sends a request to the supervisor, and returns the connection and the first answer unless that is a failure.
     async fn call(&self, request: &Request) -> Result<(Call, Reply, Vec<OwnedFd>)> {
-        if matches!(request, Request::Exec { .. }) {
-            self.thawed().await;
-        }
+        let is_exec = matches!(request, Request::Exec { .. });
+        let _no_freeze = if is_exec { Some(self.admit_exec().await) } else { None };
         self.ensure_alive()?;
         let socket = self.0.dir.socket();
         let call =

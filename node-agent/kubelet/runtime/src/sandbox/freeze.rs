@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
+
 use super::{Sandbox, expect_done};
 use crate::channel::Call;
 use crate::error::{Context, Result};
@@ -86,6 +88,23 @@ impl Sandbox {
     /// Waits for the end of a [`Freeze`], if there is one.
     pub async fn thawed(&self) {
         drop(self.0.frozen.subscribe().wait_for(|frozen| !frozen).await);
+    }
+
+    /// Waits for the commands that are being started, which a [`Freeze`] would make fail. No other starts until the guard
+    /// is dropped.
+    pub async fn hold_execs(&self) -> RwLockWriteGuard<'_, ()> {
+        self.0.exec_starts.write().await
+    }
+
+    /// Waits until it is neither frozen nor about to be. [`Self::hold_execs`] then waits for the guard.
+    pub(super) async fn admit_exec(&self) -> RwLockReadGuard<'_, ()> {
+        loop {
+            self.thawed().await;
+            let guard = self.0.exec_starts.read().await;
+            if !*self.0.frozen.borrow() {
+                return guard;
+            }
+        }
     }
 
     /// The result of an `attempt` that no [`Freeze`] has overlapped. One that is overlapped is dropped, and made again.

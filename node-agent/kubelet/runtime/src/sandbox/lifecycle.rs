@@ -156,6 +156,7 @@ impl Sandbox {
             changing: tokio::sync::Mutex::default(),
             destroyed: AtomicBool::new(false),
             frozen: tokio::sync::watch::Sender::default(),
+            exec_starts: tokio::sync::RwLock::default(),
             _watcher: watcher,
         }));
         // The watcher cannot have ended: it waits for this.

@@ -50,6 +50,21 @@ pub(crate) async fn a_pod_stands_still_until_it_is_thawed_or_killed(node: Node) 
     probe.await;
     writes(&node, "a").await;
 
+    // A command that is being started when a freeze begins runs all the same.
+    for delay in (0..20).map(Duration::from_millis) {
+        let pause = async {
+            tokio::time::sleep(delay).await;
+            let held = a.hold_execs().await;
+            let freeze = Freeze::start(vec![a.clone()], LONG).await.unwrap();
+            drop(held);
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            freeze.thaw().await
+        };
+        let id = "a".into();
+        let (result, has_held) = tokio::join!(a.exec_sync(&id, vec!["true".to_owned()], LONG), pause);
+        assert_eq!((result.unwrap().0, has_held), (0, true));
+    }
+
     let freeze = Freeze::start(vec![a.clone(), b.clone()], LONG).await.unwrap();
     a.signal(&"a".into(), litek8s_runtime::Signal::KILL).await.unwrap();
     assert_eq!(exit(&a, "a").await.code, 137);
