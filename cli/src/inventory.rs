@@ -108,7 +108,8 @@ pub(crate) async fn from_reports(client: &Client, nodes: &[Node], reports: Repor
     // After the nodes, so that a volume which is made meanwhile is no orphan.
     let objects =
         litek8s_client::list(client, Selector::all()).await.context("failed to list the volumes")?;
-    let (generations, mut volumes) = (Generations::of(nodes, &reports), join(&objects, reports));
+    let generations = Generations::of(nodes, &reports);
+    let mut volumes = join(&objects, reports, &generations);
     for volume in &mut volumes {
         let path = volume.path.to_string_lossy();
         let target = Some(generations.resolve(&volume.node, &path)).filter(|target| *target != path);
@@ -152,8 +153,21 @@ pub(crate) fn capacity_of(volume: &PersistentVolume) -> Option<u64> {
     u64::try_from(quantity::units(spec.capacity.as_ref()?.get("storage")?)).ok()
 }
 
-fn join(objects: &[PersistentVolume], reports: Reports) -> Vec<Volume> {
-    let mut volumes: Vec<Volume> = objects.iter().filter_map(Volume::of_object).collect();
+/// Whether a volume's standby has become the volume without its PersistentVolume knowing, because the server was restored.
+fn has_standby_taken_over(object: &PersistentVolume, standby: &Standby, generations: &Generations) -> bool {
+    let newest = generations.newest(&object.name_any());
+    newest.zip(generation_of(object)).is_some_and(|(newest, stored)| {
+        newest.supersedes(&stored) && standby.location() == Some(newest.location())
+    })
+}
+
+fn join(objects: &[PersistentVolume], reports: Reports, generations: &Generations) -> Vec<Volume> {
+    let of_object = |object: &PersistentVolume| {
+        let mut volume = Volume::of_object(object)?;
+        volume.standby = volume.standby.take().filter(|it| !has_standby_taken_over(object, it, generations));
+        Some(volume)
+    };
+    let mut volumes: Vec<Volume> = objects.iter().filter_map(of_object).collect();
     for (node, directories) in reports {
         for volume in volumes.iter_mut().filter(|volume| volume.node == node) {
             volume.data = if volume.had_data == Some(true) { Data::Missing } else { Data::Unused };
@@ -269,9 +283,26 @@ mod tests {
             {"volume": "d", "path": "/d"},
             {"volume": "pvc-1", "path": "/pvc-1_ns_data", "location": "/t", "expires": "2030-01-01T00:00:00Z"},
         ]});
-        let volumes = join(&objects, from_value(reports).unwrap());
+        let volumes = join(&objects, from_value(reports).unwrap(), &Generations::of(&[], &Reports::new()));
         let data: Vec<Data> = volumes.iter().map(|volume| volume.data).collect();
         assert_eq!(data, [Data::Present, Data::Missing, Data::Unused, Data::Unknown, Data::Trash]);
         assert_eq!((volumes[4].claim.as_deref(), &volumes[4].phase), (Some("ns/data"), &None));
+    }
+
+    #[test]
+    fn a_standby_that_has_taken_over_is_a_copy_of_its_own() {
+        let status = json!({"node": "n2", "path": "/a", "state": "Behind"}).to_string();
+        let annotations = json!({local_path::NODE: "n1", local_path::standby::STATUS: status});
+        let object =
+            json!({"metadata": {"name": "a", "annotations": annotations}, "spec": {"local": {"path": "/a"}}});
+        let objects: [PersistentVolume; 1] = [from_value(object).unwrap()];
+        let nodes: [Node; 1] = [from_value(json!({"metadata": {"name": "n2"}})).unwrap()];
+        for (generation, expected) in [(None, (1, true)), (Some("1:n2:/a"), (2, false))] {
+            let directory = json!({"volume": "a", "path": "/a", "location": "/a", "generation": generation});
+            let reports: Reports = from_value(json!({"n2": [directory]})).unwrap();
+            let generations = Generations::of(&nodes, &reports);
+            let volumes = join(&objects, reports, &generations);
+            assert_eq!((volumes.len(), volumes[0].standby.is_some()), expected);
+        }
     }
 }
