@@ -36,6 +36,8 @@ pub(super) fn decide(facts: &Facts, volume: &Volume, is_member: bool) -> Vec<Act
 fn is_apart(facts: &Facts, volume: &Volume, copy: &Diverged) -> bool {
     let is_announced = provisioned_for(copy.path.as_ref()).is_some() && facts.answers(&copy.node);
     let state = facts.node(&copy.node).map(|node| &node.local_path).filter(|it| it.directory.is_some());
-    let is_gone = state.is_some_and(|it| !it.inventory.entries.contains_key(&copy.path));
+    let is_gone = state.is_some_and(|it| {
+        !it.inventory.entries.contains_key(&copy.path) && !it.inventory.unmounted.contains(&copy.path)
+    });
     !(is_announced && is_gone) && volume.placement().location() != Location::new(&copy.node, &copy.path)
 }

@@ -3,7 +3,7 @@
 //! A volume's generation rises whenever it gets another directory. Every node with a copy records the highest one, and
 //! where that is. It mounts no other copy for an older PersistentVolume, and does not delete the newest for one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
@@ -80,6 +80,9 @@ impl fmt::Display for Generation {
 pub struct Inventory {
     /// The volume of each directory outside of the trash, by its entry.
     pub entries: BTreeMap<String, String>,
+    /// The entries whose disk is missing. They may come back with it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmounted: BTreeSet<String>,
     /// Where the entries of a `pathPattern` lead.
     pub links: BTreeMap<String, String>,
     /// The highest that the node knows of, by volume. Generation 0 is left out.

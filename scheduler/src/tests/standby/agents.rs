@@ -18,6 +18,8 @@ const NOTICED_AFTER: u64 = 3;
 pub(super) struct Agent {
     /// What was written, by entry.
     pub(super) directories: BTreeMap<String, Vec<u64>>,
+    /// The entries whose disk is missing.
+    pub(super) unmounted: Vec<String>,
     /// By group.
     pub(super) standbys: BTreeMap<String, Standby>,
     /// The UID of the pod that runs, and its entries.
@@ -247,6 +249,7 @@ impl Lab {
             agent.directories.keys().map(|it| (it.clone(), provisioned_for(it.as_ref()).unwrap().to_owned()));
         let inventory = Inventory {
             entries: entries.collect(),
+            unmounted: agent.unmounted.iter().cloned().collect(),
             generations: agent.generations.clone(),
             ..Inventory::default()
         };

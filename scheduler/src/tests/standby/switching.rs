@@ -129,9 +129,14 @@ fn a_failover_keeps_the_old_copy_and_makes_a_new_standby_beside_it() {
     lab.run(15);
     lab.assert_following("n1");
     assert_eq!((lab.status("a").path, &lab.agents["n1"].directories), (format!("{path}_2"), &old));
-    // The owner deletes the old copy.
+    // The old copy may come back with its disk.
     lab.written = lab.data("a").to_vec();
     lab.agent("n1").directories.clear();
+    lab.agent("n1").unmounted.push(path);
+    lab.run(1);
+    assert_eq!(lab.diverged("a").len(), 1);
+    // The owner gives it up.
+    lab.agent("n1").unmounted.clear();
     lab.run(1);
     assert_eq!(lab.diverged("a"), []);
 }

@@ -66,7 +66,11 @@ impl Store {
     pub(crate) fn inventory(&self, node: &str) -> Inventory {
         let text = |path: &Path| path.display().to_string();
         let mut inventory = Inventory::default();
-        let present = self.list().into_iter().filter(|it| it.location.as_ref() == Some(&it.path));
+        let all = self.list();
+        let unmounted =
+            all.iter().filter(|it| it.location.is_none() && self.check_disk(folder_of(&it.path)).is_err());
+        inventory.unmounted = unmounted.take(MAX_ANNOUNCED).map(|it| text(&it.path)).collect();
+        let present = all.into_iter().filter(|it| it.location.as_ref() == Some(&it.path));
         for directory in present.take(MAX_ANNOUNCED) {
             if let Ok(target) = directory.path.read_link() {
                 inventory.links.insert(text(&directory.path), text(&folder_of(&directory.path).join(target)));
