@@ -114,11 +114,11 @@ fn filter(cluster: &Cluster, node: u8, hook: &str, rule: &str) -> Result<()> {
     shell(cluster, node, &format!("nft 'add table inet own; delete table inet own; {table}'")).map(drop)
 }
 
-/// Waits until the second node has so many MiB.
+/// Waits until the second node has so many MiB. The file has its full length from the start.
 fn await_partial(cluster: &Cluster, mib: u32) -> Result<()> {
     let script = format!(
-        "size=$(stat -c %s $F/.trash/*.incoming/data/d/same); echo $size; test $size -ge {}",
-        mib << 20
+        "blocks=$(stat -c %b $F/.trash/*.incoming/data/rows); echo $blocks; test $blocks -ge {}",
+        (mib << 20) / 512
     );
     within(TIMEOUT, "a part of the copy", || shell(cluster, 2, &script)).map(drop)
 }
