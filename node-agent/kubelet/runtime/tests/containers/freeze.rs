@@ -60,8 +60,8 @@ pub(crate) async fn a_pod_stands_still_until_it_is_thawed_or_killed(node: Node) 
             tokio::time::sleep(Duration::from_millis(30)).await;
             freeze.thaw().await
         };
-        let id = "a".into();
-        let (result, has_held) = tokio::join!(a.exec_sync(&id, vec!["true".to_owned()], LONG), pause);
+        let (id, command) = ("a".into(), ["sh", "-c", ":"].map(str::to_owned).to_vec());
+        let (result, has_held) = tokio::join!(a.exec_sync(&id, command, LONG), pause);
         assert_eq!((result.unwrap().0, has_held), (0, true));
     }
 
