@@ -37,7 +37,7 @@ elif [ "${1:-}" = --clusters ]; then
     programs+=(btrfs cp mkfs.btrfs)
     programs+=(awk cat conntrack env grep kill losetup mkdir mkfs.ext4 seq sleep ss touch tr umount xargs)
     # For servers behind NAT, laptops and VPN providers.
-    programs+=(bash date dig dirname head readlink realpath sed sort stat tee timeout unshare wc wg-quick zbarimg)
+    programs+=(bash date dig dirname head readlink realpath sed sort stat tail tee timeout unshare wc wg-quick zbarimg)
     modules+=(nfnetlink_log nft_log nfsd nfsv4 loop vxlan nft_limit nf_log_syslog softdog ipvlan btrfs)
 fi
 vm=.tools/vm
