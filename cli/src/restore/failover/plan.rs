@@ -30,7 +30,7 @@ impl Scope<'_> {
             && from.as_ref().is_none_or(|node| volume.annotations().get(NODE) == Some(node))
     }
 
-    /// Those that the flags allow, each once.
+    /// The failovers that the command's flags allow for the claims, without duplicates.
     pub(super) fn failovers(&self, cluster: &Snapshot) -> Vec<Failover> {
         let when = &self.request.when;
         let mut failovers = Vec::new();
@@ -41,7 +41,7 @@ impl Scope<'_> {
         failovers
     }
 
-    /// Those that are the claims' restore points. Fails if one of them cannot be used as requested.
+    /// The failovers whose standbys are the claims' restore points. Fails if one cannot be used as requested.
     pub(super) fn choose(&self, cluster: &Snapshot) -> Result<Vec<Failover>> {
         if self.request.when.is_newest() {
             self.claims.iter().try_for_each(|claim| check_not_repeated(cluster, claim))?;
