@@ -68,7 +68,7 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(crate) fn open(
+    pub(crate) async fn open(
         context: &Context<'_>,
         in_mesh: bool,
         saved_networks: Vec<IpNet>,
@@ -115,6 +115,11 @@ impl Forwarding {
         };
         // The pod network turns forwarding on too, as soon as it runs.
         forwarding.observe_switches();
+        // Until the filter is there, the node would pass its neighbours' packets on to its router.
+        let families = forwarding.enabled_by_agent.borrow().clone();
+        if let Some(filter) = forwarding.neighbours.as_mut().filter(|_| !families.is_empty()) {
+            warn_once(&mut None, "stop routing for neighbours", filter.sync(&families).await);
+        }
         Ok(forwarding)
     }
 

@@ -38,7 +38,7 @@ use crate::vip::Vips;
 use crate::{ComponentOptions, Options, departure, kubelet, lock, pods, policy, proxy, renaming, scrapers};
 
 /// The components of this node.
-fn components(context: &Context<'_>) -> anyhow::Result<Components> {
+async fn components(context: &Context<'_>) -> anyhow::Result<Components> {
     // The destinations of gateways that are reached over the mesh.
     let (gateways_tx, gateways_rx) = watch::channel(None);
     let mut vips = Vips::open(context, gateways_tx)?;
@@ -67,9 +67,8 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
                 proxy.synced(),
             );
             let networks = pods::saved_networks(&context.options.state_dir);
-            all.push(Box::new(
-                Forwarding::open(context, mesh.is_some(), networks).context(NEEDS_CAPABILITIES)?,
-            ));
+            let forwarding = Forwarding::open(context, mesh.is_some(), networks).await;
+            all.push(Box::new(forwarding.context(NEEDS_CAPABILITIES)?));
             let (dns, cluster_dns) =
                 NodeDns::open(context, own_pods.subscribe(), clients.follow(own_pods.subscribe()), lookups)?;
             let kubelet = kubelet::new(context, Arc::new(gated), cluster_dns);
@@ -89,7 +88,8 @@ fn components(context: &Context<'_>) -> anyhow::Result<Components> {
         Mode::BesideKubelet => {
             policy_gate.set_attachments(Vec::new());
             if mesh.is_some() {
-                all.push(Box::new(Forwarding::open(context, true, Vec::new()).context(NEEDS_CAPABILITIES)?));
+                let forwarding = Forwarding::open(context, true, Vec::new()).await;
+                all.push(Box::new(forwarding.context(NEEDS_CAPABILITIES)?));
             }
             if let Some(directory) = &context.options.cni_config_dir {
                 all.push(Box::new(Cni::configuration(context, directory, mesh.is_some())));
@@ -206,7 +206,7 @@ async fn start(
     let detector = FailureDetector::open(&context, reachability);
     let kernel = KernelFeatures::start(&context);
     let kernel_problem = OptionFuture::from(kernel.as_ref().map(KernelFeatures::first_problem));
-    let mut components = match components(&context) {
+    let mut components = match components(&context).await {
         Ok(components) => components,
         // Without nftables, for example, the agent cannot even open its sockets.
         Err(error) => {

@@ -64,7 +64,7 @@ impl NeighbourFilter {
         }
     }
 
-    async fn sync(&mut self, families: &[Family]) -> Result<(), KernelError> {
+    pub(super) async fn sync(&mut self, families: &[Family]) -> Result<(), KernelError> {
         if families.is_empty() {
             return self.writer.remove();
         }
