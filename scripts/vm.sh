@@ -28,7 +28,7 @@ if [ "${1:-}" = --containers ]; then
 elif [ "${1:-}" = --clusters ]; then
     shift
     [ $# != 0 ] || set -- homes:: machines:: underlays:: paths::neighbours paths::tls::a_home paths::trusted_lan:: \
-        paths::devices:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
+        paths::routing_rules:: paths::devices:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
         failures::peers::a_peer failures::vpn::selected sites::the_homes
     # Otherwise the cause of a failure shows only after the last test.
     set -- --nocapture "$@"

@@ -1,6 +1,7 @@
 """iperf3 sends one TCP stream to a pod on the second of two nodes, as the median of seven rounds. Upstream routes its
-pods' packets and never encrypts them. The label `litek8s.dev/trusted-lan` speeds up only traffic between pods: what a
-LAN client sends through another node stays in WireGuard. The links are virtual, so the figures measure the CPU.
+pods' packets and never encrypts them, and neither does litek8s with the label `litek8s.dev/trusted-lan`. A client on
+the LAN reaches the pod through the first node. Upstream has no VIPs, so its node port is the peer in all those rows.
+The links are virtual, so the figures measure the CPU.
 
 Both clusters run at the same time, each on one switch, and take turns. Upstream's nodes have a bridge, routes to each
 other and kube-proxy in iptables mode. On a trusted LAN, litek8s' packets pass more nftables chains and routing rules
@@ -9,9 +10,11 @@ than upstream's: those that guard the pods' addresses, and those of VIPs and DNS
 
 import contextlib
 import json
+import os
 import statistics
 import subprocess
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -24,8 +27,9 @@ from harness.waiting import eventually, expect
 
 NODES = ("node-1", "node-2")
 ROUTED_PROTOCOL = "119"
-ROUNDS, SECONDS = 7, 3
+ROUNDS, SECONDS = int(os.environ.get("ROUNDS", "7")), 2
 PORT, NODE_PORT = 5201, 30201
+VIP, PRESERVING_VIP = "192.0.2.50", "192.0.2.51"
 
 
 def megabytes_per_second(network: Path, address: str, port: int, seconds: int = SECONDS) -> float:
@@ -56,6 +60,29 @@ class Stream:
         eventually("a first transfer from the LAN", lambda: self.from_lan(1))
 
 
+def vips(cluster: DevCluster) -> list[Callable[[], float]]:
+    """Gives the first node two VIPs for the pod of the second, and returns the transfers to them."""
+    network = {
+        "pool": [f"{VIP}-{PRESERVING_VIP}"],
+        "nodeSelector": {"matchLabels": {"kubernetes.io/hostname": NODES[0]}},
+    }
+    cluster.create(manifest("netwrangler.dev/v1/VipNetwork", "lan", network))
+    transfers = []
+    for name, address in ("plain", VIP), ("preserving", PRESERVING_VIP):
+        spec = {"type": "LoadBalancer", "loadBalancerIP": address, "selector": {"app": NODES[1]}}
+        cluster.create(manifest("v1/Service", name, spec | {"ports": [{"port": PORT}]}))
+        transfer: Callable[[], float] = partial(megabytes_per_second, cluster.network("outside"), address, PORT)
+        eventually(f"a first transfer to {address}", transfer)
+        transfers.append(transfer)
+    return transfers
+
+
+def preserve_source(cluster: DevCluster) -> None:
+    cluster.kubectl("annotate", "service", "preserving", "litek8s.dev/preserve-client-address=true")
+    for node in NODES:
+        eventually("the tunnel on the LAN", partial(cluster.inside, node, "sh", "-c", "ip rule | grep 8475"))
+
+
 def expect_routed(cluster: DevCluster) -> None:
     """Asks the kernel, because the API is out of reach once this process is in upstream's network."""
     for node in NODES:
@@ -72,14 +99,20 @@ def compare(binary: Path) -> Table:
         encrypted = statistics.median(ours.from_pod() for _ in range(ROUNDS))
         cluster.kubectl("label", "node", *NODES, "litek8s.dev/trusted-lan=true")
         eventually("plain routing", lambda: expect_routed(cluster))
+        to_vips = vips(cluster)
+        preserve_source(cluster)
         theirs = Stream(upstream_with_defaults(cleanup, nodes=2), cleanup)
-        rounds = [(ours.from_pod(), theirs.from_pod(), ours.from_lan(), theirs.from_lan()) for _ in range(ROUNDS)]
+        transfers: list[Callable[[], float]] = [ours.from_pod, theirs.from_pod, ours.from_lan, theirs.from_lan]
+        transfers += to_vips
+        rounds = [[transfer() for transfer in transfers] for _ in range(ROUNDS)]
         expect_routed(cluster)
-    routed, upstream, *from_lan = map(statistics.median, zip(*rounds, strict=True))
+    routed, upstream, node_port, their_port, vip, preserving = map(statistics.median, zip(*rounds, strict=True))
     rows = [
         Row("pod to pod through WireGuard", "MB/s", [encrypted, upstream]),
         Row("pod to pod on a trusted LAN", "MB/s", [routed, upstream]),
-        Row("a client on that LAN, through the other node's port", "MB/s", from_lan),
+        Row("a client on that LAN, through the other node's port", "MB/s", [node_port, their_port]),
+        Row("that client, through a VIP on the other node", "MB/s", [vip, their_port]),
+        Row("the same with its source IP preserved", "MB/s", [preserving, their_port]),
     ]
     return Table(UPSTREAM, rows, [f"Upstream is {run(KUBELET, '--version').strip()}."])
 

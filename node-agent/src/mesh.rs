@@ -18,6 +18,7 @@ mod mapping;
 mod members;
 mod metrics;
 mod owner;
+mod precedence;
 mod probes;
 mod reading;
 mod reflexive;
@@ -39,7 +40,7 @@ use ipnet::IpNet;
 use litek8s_crds::Endpoint;
 use litek8s_kernel::{Netns, Overlay};
 use litek8s_plan::VipPorts;
-use litek8s_plan::mesh::DEVICE;
+use litek8s_plan::mesh::{DEVICE, MeshGateways};
 use litek8s_tunnel::{KeyPair, Settings};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -64,8 +65,8 @@ pub(crate) struct Means {
     pub(crate) external: Vec<IpAddr>,
     /// The addresses at which the API server is reached.
     pub(crate) dialled: watch::Receiver<BTreeSet<IpAddr>>,
-    /// The destinations of gateways that are reached over the mesh, each with its pod; `None` until they are known.
-    pub(crate) gateways: watch::Receiver<Option<BTreeMap<IpNet, IpAddr>>>,
+    /// The gateways that concern the mesh; `None` until they are known.
+    pub(crate) gateways: watch::Receiver<Option<MeshGateways>>,
     /// The VIPs that this node may hold, which its MeshPeers reach.
     pub(crate) vips: watch::Receiver<BTreeMap<IpNet, VipPorts>>,
     /// Further endpoints of this node that the administrator configured.
@@ -160,7 +161,8 @@ async fn remove(state_dir: &Path) -> anyhow::Result<()> {
     let tunnel = async { anyhow::Ok(litek8s_tunnel::end(&settings(state_dir)?).await?) };
     let overlay = async { anyhow::Ok(Overlay::open(&Netns::current()?)?.remove().await?) };
     let lan = async { anyhow::Ok(trusted_lan::TrustedLan::open()?.remove().await?) };
-    report_all([tunnel.await, overlay.await, lan.await, mapping::cleanup(state_dir).await])
+    let rules = async { anyhow::Ok(precedence::Precedence::open()?.remove().await?) };
+    report_all([tunnel.await, overlay.await, lan.await, rules.await, mapping::cleanup(state_dir).await])
 }
 
 #[cfg(test)]

@@ -51,7 +51,6 @@ mod monitored;
 mod survey;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -59,6 +58,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use litek8s_kernel::{Kernel, Monitor, Netns};
+use litek8s_plan::mesh::MeshGateways;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -97,11 +97,10 @@ pub(crate) struct Vips {
 }
 
 impl Vips {
-    /// Opens the kernel's sockets and reads the saved state. `over_mesh` gets the destinations of gateways that are
-    /// reached over the mesh, each with its pod.
+    /// Opens the kernel's sockets and reads the saved state. `over_mesh` gets the gateways that concern the mesh.
     pub(crate) fn open(
         context: &Context<'_>,
-        over_mesh: watch::Sender<Option<BTreeMap<IpNet, IpAddr>>>,
+        over_mesh: watch::Sender<Option<MeshGateways>>,
     ) -> anyhow::Result<Self> {
         let Context { options, client, .. } = context;
         let metrics = AgentMetrics::new(&context.metrics);

@@ -2,6 +2,8 @@
 
 #[path = "paths/devices.rs"]
 mod devices;
+#[path = "paths/routing_rules.rs"]
+mod routing_rules;
 #[path = "paths/tls.rs"]
 mod tls;
 #[path = "paths/trusted_lan.rs"]

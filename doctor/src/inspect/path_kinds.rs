@@ -54,6 +54,13 @@ pub(super) fn kind(a: &Member<'_>, b: &Member<'_>) -> Option<Kind> {
         |reason| details().find(|(_, detail)| detail.unrouted == Some(reason)).map(|(own, _)| own.name());
     let (firewall, unanswered) = (unrouted(Unrouted::Firewall), unrouted(Unrouted::Unanswered));
     let (label, why) = match (kind, firewall, unanswered) {
+        (PathKind::Routed, Some(node), _) => {
+            let why = format!(
+                "preserved source IPs and the clients of gateways stay in WireGuard, because the firewall of {node} drops \
+                 their unencrypted packets; accept incoming and outgoing packets with the mark 0x400/0x400"
+            );
+            ("routed on the LAN", why)
+        }
         (PathKind::Routed, ..) => (
             "routed on the LAN",
             format!("unencrypted, because both have the label {}", names::LABEL_TRUSTED_LAN),
@@ -66,7 +73,8 @@ pub(super) fn kind(a: &Member<'_>, b: &Member<'_>) -> Option<Kind> {
             ("WireGuard on the LAN", why)
         }
         (PathKind::Lan, _, Some(_)) => {
-            let why = "unencrypted probes get no answer; allow ICMP and packets with pod addresses between the two machines";
+            let why = "unencrypted probes get no answer; allow ICMP and packets with pod addresses between the two machines, \
+                       and give both the same MTU";
             ("WireGuard on the LAN", why.to_owned())
         }
         (PathKind::Lan, ..) => ("WireGuard on the LAN", "both are on the same network".to_owned()),
@@ -125,6 +133,10 @@ mod tests {
         let dropping = json!({"kind": "lan", "unrouted": "firewall"});
         for (ends, expected) in [
             ([routed.clone(), routed.clone()], "routed on the LAN: unencrypted"),
+            (
+                [routed.clone(), json!({"kind": "routed", "unrouted": "firewall"})],
+                "routed on the LAN: preserved source IPs and the clients of gateways stay in WireGuard",
+            ),
             ([routed, lan.clone()], "WireGuard on the LAN: both are on the same network"),
             ([lan, dropping], "WireGuard on the LAN: the firewall of b drops"),
             ([tls.clone(), Value::Null], "WireGuard over TLS: UDP does not get through"),

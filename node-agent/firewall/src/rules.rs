@@ -11,6 +11,8 @@ use std::str::FromStr;
 pub const TRANSLATED: u32 = 0x2000_0000;
 /// The bit that the mesh sets for connections between pods on a trusted LAN.
 const ROUTED: u32 = 0x0800_0000;
+/// The bit of the packet mark that the mesh sets for the VXLAN packets of neighbours on a trusted LAN.
+const LANE_TUNNEL: u32 = 0x400;
 
 /// What nodes and pods use of a machine, besides the ports that its flags name: the DNS relay for the clients of
 /// gateways, the API and Raft of a server or witness in another process, and the two VXLAN links. The cluster's DNS has
@@ -85,6 +87,7 @@ pub(crate) enum Accept {
     Services,
     HostPorts,
     TrustedLan,
+    LanTunnels,
     Port(Port),
     /// The following ones are only from our interfaces.
     ClusterReplies,
@@ -120,7 +123,7 @@ impl Hook {
                 let ssh = |server: &IpAddr| {
                     Vec::from_iter(ssh_ports.iter().map(|port| Accept::Ssh(*server, *port)))
                 };
-                [Accept::ClusterReplies, Accept::Services]
+                [Accept::ClusterReplies, Accept::Services, Accept::LanTunnels]
                     .into_iter()
                     .chain(ICMP.map(Accept::ClusterProtocol))
                     .chain(access.cluster_ports.iter().copied().map(Accept::ClusterPort))
@@ -135,7 +138,9 @@ impl Hook {
                 .chain(INTERFACES.map(Accept::RepliesTo))
                 .chain([Accept::HostPorts, Accept::TrustedLan])
                 .collect(),
-            Self::Output => INTERFACES.into_iter().map(Accept::To).chain([Accept::Services]).collect(),
+            Self::Output => {
+                INTERFACES.into_iter().map(Accept::To).chain([Accept::Services, Accept::LanTunnels]).collect()
+            }
         }
     }
 }
@@ -150,6 +155,7 @@ impl Accept {
             Self::Services => "translated by a Service".to_owned(),
             Self::HostPorts => "host ports of pods".to_owned(),
             Self::TrustedLan => "pods on a trusted LAN".to_owned(),
+            Self::LanTunnels => "tunnels on a trusted LAN".to_owned(),
             Self::Port(port) => format!("requested port {port}"),
             Self::ClusterReplies => "replies from the cluster".to_owned(),
             Self::ClusterProtocol(number) => format!("protocol {number} from the cluster"),
@@ -167,6 +173,9 @@ impl Accept {
             }
             Self::Services => format!("-m connmark --mark {TRANSLATED:#x}/{TRANSLATED:#x}"),
             Self::TrustedLan => format!("-m connmark --mark {ROUTED:#x}/{ROUTED:#x}"),
+            Self::LanTunnels => {
+                format!("-p udp --dport 8474:8475 -m mark --mark {LANE_TUNNEL:#x}/{LANE_TUNNEL:#x}")
+            }
             Self::HostPorts => format!("-o {BRIDGE} -m conntrack --ctstate DNAT"),
             Self::Port(Port { number, protocol }) => format!("-p {protocol} --dport {number}"),
             Self::ClusterReplies => "-i litek8s+ -m conntrack --ctstate RELATED,ESTABLISHED".to_owned(),
@@ -186,6 +195,9 @@ impl Accept {
             Self::RepliesTo(interface) => format!("oifname {interface:?} ct state established,related"),
             Self::Services => format!("ct mark & {TRANSLATED:#x} == {TRANSLATED:#x}"),
             Self::TrustedLan => format!("ct mark & {ROUTED:#x} == {ROUTED:#x}"),
+            Self::LanTunnels => {
+                format!("udp dport 8474-8475 meta mark & {LANE_TUNNEL:#x} == {LANE_TUNNEL:#x}")
+            }
             Self::HostPorts => format!("oifname {BRIDGE:?} ct status dnat"),
             Self::Port(Port { number, protocol }) => format!("{protocol} dport {number}"),
             Self::ClusterReplies => "iifname \"litek8s*\" ct state established,related".to_owned(),

@@ -8,6 +8,7 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use litek8s_plan::mesh::SCOUT_MARK;
 use nix::sys::socket::{
     AddressFamily, ControlMessage, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrIn6,
     recvfrom, sendmsg, sendto, socket,
@@ -69,6 +70,10 @@ impl Datagrams {
                 Err(nix::errno::Errno::EAFNOSUPPORT) => None,
                 Err(errno) => return Err(errno),
             };
+            // Routing rules do not see the ports of a raw socket.
+            for socket in six.iter().chain([&four]) {
+                set(socket, libc::SOL_SOCKET, libc::SO_MARK, &SCOUT_MARK)?;
+            }
             Ok((four, six))
         });
         let (four, six) = opened?.map_err(|errno| KernelError::Socket(errno.into()))?;

@@ -79,7 +79,9 @@ pub use nft::{
 };
 pub use overlay::Overlay;
 pub use pod_links::PodEnd;
-pub use policy_routing::{PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, Vxlan};
+pub use policy_routing::{
+    HostRule, PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, UdpPorts, Vxlan,
+};
 pub use probe::{KernelGap, MissingFeature, NodeDuties, kernel_gaps, probe};
 pub use prober::{Asker, Claim, Prober};
 pub use routing::{COEXISTENCE_PROTOCOL, DRAIN_PROTOCOL};

@@ -18,8 +18,10 @@ use crate::{KernelError, Netns};
 use litek8s_plan::PROTOCOL;
 use litek8s_plan::nft::TABLE;
 
-/// `RTNLGRP_LINK`, `_IPV4_NETCONF`, and `_IFADDR`, `_ROUTE` and `_RULE` of both families as bits.
-const ROUTE_GROUPS: u32 = 1 | 1 << 4 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 18 | 1 << 23;
+/// `RTNLGRP_IPV4_RULE` and `_IPV6_RULE` as bits.
+const RULE_GROUPS: u32 = 1 << 7 | 1 << 18;
+/// Those, `RTNLGRP_LINK`, `_IPV4_NETCONF`, and `_IFADDR` and `_ROUTE` of both families.
+const ROUTE_GROUPS: u32 = RULE_GROUPS | 1 | 1 << 4 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 23;
 
 /// The kind of kernel state that changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +63,17 @@ impl Monitor {
         let mut tasks = JoinSet::new();
         tasks.spawn(watch(route, sender.clone(), route_notice));
         tasks.spawn(watch(netfilter, sender, |message| concerns(message, TABLE).then_some(Notice::Nft)));
+        Ok(Self { notices, tasks })
+    }
+
+    /// As [`open`](Self::open), only for [`Notice::Rule`].
+    ///
+    /// # Errors
+    /// When the socket cannot be opened.
+    pub fn of_rules(namespace: &Netns) -> Result<Self, KernelError> {
+        let (sender, notices) = mpsc::channel(256);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(watch(subscribe(namespace, libc::NETLINK_ROUTE, RULE_GROUPS)?, sender, route_notice));
         Ok(Self { notices, tasks })
     }
 

@@ -18,13 +18,14 @@ use litek8s_plan::mesh::{
 };
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
+use rtnetlink::packet_route::link::InetDevConfRequest;
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
     RouteType,
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::links::{Link, address_message, allow_forwarding, delete_link, link_at, link_named};
+use crate::links::{Link, address_message, allow_forwarding, delete_link, link_at, link_named, switch_on};
 use crate::routing::{ip_of, is_api_vip};
 use crate::rtnl::Rtnl;
 use crate::{Counters, KernelError, Netns, TableWatch, TableWriter, dns_link};
@@ -115,6 +116,15 @@ impl Overlay {
     /// When the kernel refuses it.
     pub async fn allow_forwarding(&self) -> Result<(), KernelError> {
         allow_forwarding(&self.rtnl, DEVICE).await
+    }
+
+    /// Lets packets arrive on the device although the route to their source leads elsewhere. WireGuard has checked the
+    /// source already.
+    ///
+    /// # Errors
+    /// When the kernel refuses it.
+    pub async fn loosen_source_check(&self) -> Result<(), KernelError> {
+        switch_on(&self.rtnl, DEVICE, "rp_filter", vec![InetDevConfRequest::RpFilter(2)]).await
     }
 
     /// The addresses of the other links, each with its network prefix and the link's MTU in bytes.

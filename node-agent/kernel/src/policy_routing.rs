@@ -13,6 +13,7 @@ pub(crate) mod src_valid_mark;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use litek8s_plan::mesh::PRECEDENCE_PROTOCOL;
 use litek8s_plan::{Mac, NextHop, NoNextHop, RouteKey};
 use rtnetlink::LinkUnspec;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
@@ -23,10 +24,10 @@ use rtnetlink::packet_route::rule::RuleMessage;
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
 
 use crate::links::{delete_link, link_named, list_links, switch_on};
-use crate::routing::{FoundAddress, Names, read_address, read_any_rule};
+use crate::routing::{FoundAddress, Names, read_address};
 use crate::rtnl::Rtnl;
 use crate::{KernelError, Netns};
-pub use model::{PolicyAction, PolicyRoute, PolicyRule, Routing, Vxlan};
+pub use model::{HostRule, PolicyAction, PolicyRoute, PolicyRule, Routing, UdpPorts, Vxlan};
 
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 
@@ -128,18 +129,25 @@ impl PolicyRouting {
         crate::neighbour::hardware_addresses(&self.rtnl, neighbours).await
     }
 
-    /// The bits that are set in any mark that a rule of another protocol matches.
+    /// The rules of all programs.
+    ///
+    /// # Errors
+    /// When the rules cannot be read.
+    pub async fn host_rules(&self) -> Result<Vec<HostRule>, KernelError> {
+        let all = self.rtnl.dump(Message::GetRule(RuleMessage::default()), "rules").await?;
+        let read =
+            |one| if let Message::NewRule(rule) = one { messages::read_host_rule(&rule) } else { None };
+        Ok(all.into_iter().filter_map(read).collect())
+    }
+
+    /// The bits that are set in any mark that a rule of another protocol matches. The mesh's copies of rules do not count.
     ///
     /// # Errors
     /// When the rules cannot be read.
     pub async fn foreign_marks(&self) -> Result<u32, KernelError> {
-        let all = self.rtnl.dump(Message::GetRule(RuleMessage::default()), "rules").await?;
-        let rules = all
-            .iter()
-            .filter_map(|one| if let Message::NewRule(rule) = one { read_any_rule(rule) } else { None });
-        Ok(rules
-            .filter(|(_, protocol, _)| *protocol != self.protocol)
-            .fold(0, |bits, (rule, ..)| bits | rule.mark))
+        let ours = [self.protocol.into(), PRECEDENCE_PROTOCOL];
+        let foreign = self.host_rules().await?.into_iter().filter(|found| !ours.contains(&found.protocol));
+        Ok(foreign.fold(0, |bits, found| bits | found.rule.mark))
     }
 
     async fn read(&self) -> Result<Found, KernelError> {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use litek8s_plan::mesh::{PRECEDENCE_PROTOCOL, ROUTED_PROTOCOL};
 use litek8s_plan::{
     Address, AddressKey, Family, ForeignRule, Hop, LABEL_PREFIX, PROTOCOL, Route, RouteKey, Rule,
 };
@@ -309,7 +310,7 @@ pub(crate) fn read_rule(message: &RuleMessage) -> Option<FoundRule> {
         return plain.then_some(FoundRule::Ours(rule));
     }
     let Rule { family, priority, mark, mask, table, .. } = rule;
-    (mask != 0 && protocol != RouteProtocol::from(DRAIN_PROTOCOL))
+    (mask != 0 && ![DRAIN_PROTOCOL, ROUTED_PROTOCOL, PRECEDENCE_PROTOCOL].contains(&protocol.into()))
         .then_some(FoundRule::Foreign(ForeignRule { family, priority, mark, mask, table }))
 }
 

@@ -35,7 +35,7 @@ mod upgrade;
 
 mod navigator;
 
-pub use addresses::{pod_side, probe_address};
+pub use addresses::{lane_source, pod_side, probe_address};
 pub use candidates::{Locality, Surroundings, aims, is_private};
 pub use compile::{Rejected, compile};
 pub use desired::{Device, Mesh, MeshPeer, MeshRoute, Missing};
@@ -43,17 +43,24 @@ pub use diff::{MeshOp, ObservedDevice, ObservedPeer, diff};
 pub use external::{External, ExternalFilter};
 pub use facts::{MeshFacts, MeshNode, Own};
 pub use filter::{FILTER_TABLE, OverlayChain, OverlayFilter, OverlayHook, OverlayRule};
-pub use lane::Lane;
+pub use lane::{FirewallDrops, Lane, MeshGateways};
 pub use link::{LinkOp, ObservedLink, link_diff};
 pub use navigator::{Member, MeshTask, Navigator, PathFacts, PathTask, PeerPath, PeerReach, Rewritten};
 pub use path::{Path, PathEffect, PathEvent, ProbeWay, idle_interval};
 pub use punch::{PunchEffect, PunchFacts, Puncher};
-pub use routed::{ROUTED_MARK, ROUTED_PROTOCOL, ROUTED_TABLE, RoutedFilter};
+pub use routed::{
+    Crossing, LANE_TUNNEL_MARK, OFF_LANE_MARK, ROUTED_MARK, ROUTED_PROTOCOL, ROUTED_TABLE, RoutedFilter,
+    TUNNEL_PORTS,
+};
 
 /// The routing protocol number (`rtm_protocol`) of the mesh's routes.
 pub const MESH_PROTOCOL: u8 = 111;
-/// The metric of the mesh's routes. Another program's route to the same network is a separate route that takes
-/// precedence and is never replaced.
+/// The routing protocol number of the rules that keep the pod network ahead of other programs' rules.
+pub const PRECEDENCE_PROTOCOL: u8 = 120;
+/// The bit of the packet mark of the datagrams with which a node finds its public address and punches holes.
+pub const SCOUT_MARK: u32 = 0x100;
+/// The metric of the mesh's routes. Another program's route to the same network in the main table is a separate route
+/// that takes precedence and is never replaced.
 pub const MESH_METRIC: u32 = 2000;
 /// The name of the WireGuard device.
 pub const DEVICE: &str = "litek8s-wg";

@@ -2,7 +2,8 @@
 //!
 //! WireGuard accepts from a peer only that peer's allowed IPs, and a client's address can belong to no peer: it may come
 //! by way of any. So these packets travel in VXLAN between the nodes' own addresses in the mesh. To WireGuard and to
-//! relays that is ordinary traffic, and WireGuard authenticates the outer source.
+//! relays that is ordinary traffic, and WireGuard authenticates the outer source. Between neighbours on a trusted LAN, the
+//! mesh routes the outer packets without WireGuard, and vouches for them with a mark.
 //!
 //! ```text
 //! client ─► DNAT, PRESERVE ─► mark of the pod's node ─► litek8s-vx ─► litek8s-wg ─┐

@@ -102,10 +102,11 @@ impl Part<'_> {
             self.add(chain, vxlan(&[self.destination("nodes"), is_translated()]), [DROP]);
         }
         if self.plan.host.in_mesh {
-            self.add("input", vxlan(&[!Match::input(mesh::DEVICE)]), [DROP]);
-            for chain in ["forward", "output"] {
-                self.add(chain, vxlan(&[self.destination("nodes"), !Match::output(mesh::DEVICE)]), [DROP]);
-            }
+            let off_lane = Match::is(Selector::Mark(mesh::LANE_TUNNEL_MARK), Datum::Mark(0));
+            self.add("input", vxlan(&[!Match::input(mesh::DEVICE), off_lane.clone()]), [DROP]);
+            let unencrypted = vxlan(&[self.destination("nodes"), !Match::output(mesh::DEVICE)]);
+            self.add("forward", unencrypted.clone(), [DROP]);
+            self.add("output", [unencrypted, vec![off_lane]].concat(), [DROP]);
         }
         self.add("tracked", [Match::input(LINK)], [self.goto("arrived")]);
         // Network policy would reject it next, while it still has the tunnel's metadata in the place of a route.

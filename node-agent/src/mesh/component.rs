@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Session, Subscription};
 use litek8s_plan::VipPorts;
+use litek8s_plan::mesh::MeshGateways;
 use tokio::sync::{OnceCell, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -33,11 +34,10 @@ pub(crate) struct Mesh {
 }
 
 impl Mesh {
-    /// `None` on a node that is not in the mesh. `gateways` has the destinations of gateways that are reached over the
-    /// mesh, each with its pod.
+    /// `None` on a node that is not in the mesh.
     pub(crate) fn new(
         context: &Context<'_>,
-        gateways: watch::Receiver<Option<BTreeMap<IpNet, IpAddr>>>,
+        gateways: watch::Receiver<Option<MeshGateways>>,
         vips: watch::Receiver<BTreeMap<IpNet, VipPorts>>,
     ) -> Option<Self> {
         let Context { options, client, .. } = context;

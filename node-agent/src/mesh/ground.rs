@@ -12,6 +12,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::precedence::Precedence;
 use super::state::OpenedDevice;
 use super::trusted_lan::TrustedLan;
 
@@ -21,6 +22,7 @@ pub(super) struct Ground {
     pub(super) overlay: Overlay,
     /// `None` beside a kubelet, where another program connects the pods.
     pub(super) lan: Option<TrustedLan>,
+    pub(super) precedence: Precedence,
     pub(super) key: KeyPair,
     /// The device settings and routes that were last applied successfully.
     laid: Option<(Device, BTreeMap<IpNet, MeshRoute>)>,
@@ -45,7 +47,18 @@ impl Ground {
         let is_configured =
             !device.peers.is_empty() || device.port == port && overlay.relayed().await?.is_some();
         let inherited = is_configured.then_some(device);
-        Ok(Self { plane, overlay, lan, key, laid: None, filter: None, routes_dns: true, inherited })
+        let precedence = Precedence::open()?;
+        Ok(Self {
+            plane,
+            overlay,
+            lan,
+            precedence,
+            key,
+            laid: None,
+            filter: None,
+            routes_dns: true,
+            inherited,
+        })
     }
 
     pub(super) fn opened(&self) -> OpenedDevice {
@@ -60,6 +73,7 @@ impl Ground {
     /// of the node's other links.
     pub(super) fn doubt(&mut self, links: &[(IpNet, u32)]) {
         self.laid = None;
+        self.precedence.doubt();
         self.lan.iter_mut().for_each(|lan| lan.doubt(links));
     }
 

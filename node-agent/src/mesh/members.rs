@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use litek8s_crds::{
@@ -41,6 +41,8 @@ pub(crate) struct Seen {
     pub(crate) server: bool,
     /// Whether it accepts unencrypted pod traffic from its neighbours.
     pub(crate) trusts_lan: bool,
+    /// Whether it accepts nothing else without encryption, because its agent is of 0.4.0 or unknown.
+    pub(crate) admits_only_pods: bool,
     /// The kinds of its paths; `None` until its agent has reported them.
     pub(crate) paths: Option<PathReport>,
     /// Whether its condition `Ready` is true. It is not saved.
@@ -97,6 +99,7 @@ impl Seen {
         let external_peers = external_peers.collect();
         Self {
             trusts_lan: trusts_lan(node.labels()),
+            admits_only_pods: version(&said).is_none_or(|version| version.contains("+0.4.")),
             paths: PathReport::of(&said),
             said,
             name,
@@ -146,8 +149,19 @@ fn only_ours(node: &Node) -> Node {
             pod_cidrs: node.spec.as_ref().and_then(|spec| spec.pod_cidrs.clone()),
             ..NodeSpec::default()
         }),
-        status: Some(NodeStatus { conditions: Some(nat.into_iter().collect()), ..NodeStatus::default() }),
+        status: Some(NodeStatus {
+            conditions: Some(nat.into_iter().collect()),
+            node_info: version(node).filter(|_| trusts_lan(node.labels())).map(|version| NodeSystemInfo {
+                kubelet_version: version.to_owned(),
+                ..NodeSystemInfo::default()
+            }),
+            ..NodeStatus::default()
+        }),
     }
+}
+
+fn version(node: &Node) -> Option<&str> {
+    Some(node.status.as_ref()?.node_info.as_ref()?.kubelet_version.as_str()).filter(|text| !text.is_empty())
 }
 
 fn condition<'a>(node: &'a Node, type_: &str) -> Option<&'a NodeCondition> {
@@ -209,6 +223,7 @@ impl Nodes {
             reports: self.iter().filter_map(|node| Some((node.name.clone(), node.paths.clone()?))).collect(),
             servers: self.names(|node| is_standalone && node.server),
             trusted: self.names(|node| is_standalone && node.trusts_lan),
+            pods_only: self.names(|node| node.admits_only_pods),
         }
     }
 

@@ -19,7 +19,7 @@ use super::resolver::Resolver;
 use super::scout::Scout;
 use super::state::{Effect, Event, Settings, State};
 use super::tls::Wanted;
-use super::trusted_lan::TrustedLan;
+use super::trusted_lan::{Inputs, TrustedLan};
 use super::{Means, MeshMetrics, Says};
 use crate::probe_results::{MeshProbe, send_if_changed};
 
@@ -84,7 +84,7 @@ impl<'a> Owner<'a> {
         self.update(Event::Addresses(addresses.borrow_and_update().clone()));
         self.update(Event::Vips(vips.borrow_and_update().clone()));
         let known = gateways.borrow_and_update().clone();
-        known.into_iter().for_each(|known| self.update(Event::Gateways(known)));
+        known.into_iter().for_each(|known| self.update(Event::Gateways(known.remote)));
         self.hear(Vec::new());
         loop {
             let wake = self.wake();
@@ -97,7 +97,7 @@ impl<'a> Owner<'a> {
                 }
                 answer = self.probes.answered() => answer.map(Event::Answered),
                 received = self.scout.receive() => self.scout.hear(&received).map(Event::Found),
-                Ok(()) = gateways.changed() => gateways.borrow_and_update().clone().map(Event::Gateways),
+                Ok(()) = gateways.changed() => gateways.borrow_and_update().clone().map(|known| Event::Gateways(known.remote)),
                 Ok(()) = addresses.changed() => Some(Event::Addresses(addresses.borrow_and_update().clone())),
                 Ok(()) = vips.changed() => Some(Event::Vips(vips.borrow_and_update().clone())),
                 Ok(()) = mapped.changed() => Some(Event::Mapped(*mapped.borrow_and_update())),
@@ -111,6 +111,7 @@ impl<'a> Owner<'a> {
                     Some(Event::Disturbed)
                 }
                 Some(()) = OptionFuture::from(self.ground.lan.as_mut().map(TrustedLan::changed)) => None,
+                () = self.ground.precedence.changed() => None,
                 () = tokio::time::sleep_until(wake) => None,
             };
             event.into_iter().for_each(|event| self.update(event));
@@ -333,11 +334,15 @@ impl<'a> Owner<'a> {
         self.update(Event::Applied(applied));
     }
 
+    /// Applies the routing rules of the pod network, and plain routing.
     async fn route_lan(&mut self) {
-        let Some((lan, navigator)) = self.ground.lan.as_mut().zip(self.state.navigator.as_ref()) else {
-            return;
-        };
-        lan.sync(self.state.nodes.mesh_networks(), navigator.lanes().collect()).await;
+        let Some(navigator) = &self.state.navigator else { return };
+        let (pods, own) = (self.state.nodes.mesh_networks(), navigator.own().pod_cidrs.clone());
+        let host = self.ground.precedence.sync(&own, &pods, self.means.port).await;
+        let Some(lan) = &mut self.ground.lan else { return };
+        let gateways = self.means.gateways.borrow().clone().unwrap_or_default();
+        let inputs = Inputs { own, pods, lanes: navigator.lanes().collect(), gateways, host };
+        lan.sync(inputs, &self.ground.overlay).await;
         let is_trusted = self.state.nodes.get(&self.means.node).is_some_and(|own| own.trusts_lan);
         let drops = lan.firewall_drops(is_trusted).await;
         self.state.update(Event::FirewallDrops(drops), now());

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 use litek8s_crds::{Endpoint, MappedPort, NatClass, PathState};
 use litek8s_plan::mesh::{
-    External, ExternalFilter, Member, Mesh, MeshTask, Navigator, ObservedDevice, Own, Rewritten, Surroundings,
+    External, ExternalFilter, FirewallDrops, Member, Mesh, MeshTask, Navigator, ObservedDevice, Own,
+    Rewritten, Surroundings,
 };
 use litek8s_plan::{PeerKey, VipPorts};
 use litek8s_tunnel::Carrier;
@@ -81,8 +82,7 @@ pub(super) enum Event {
     Answered(Answer),
     /// The server's node and the endpoint of the open TLS connection.
     TlsLink(Option<(String, SocketAddr)>),
-    /// Whether the host's firewall drops connections that arrive unencrypted.
-    FirewallDrops(bool),
+    FirewallDrops(FirewallDrops),
     /// The result of applying the plan.
     Applied(Result<(), String>),
     /// Another program has changed what was applied.

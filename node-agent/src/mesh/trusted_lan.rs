@@ -9,22 +9,34 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use litek8s_kernel::{HostNetwork, KernelError, ManagedTable, Netns, PolicyRouting, Routing};
-use litek8s_plan::mesh::{Lane, ROUTED_PROTOCOL, ROUTED_TABLE, RoutedFilter};
+use litek8s_kernel::{HostNetwork, KernelError, ManagedTable, Netns, Overlay, PolicyRouting, Routing};
+use litek8s_plan::mesh::{
+    Crossing, FirewallDrops, Lane, MeshGateways, ROUTED_PROTOCOL, ROUTED_TABLE, RoutedFilter,
+};
 use tokio::time::Instant;
 
+use super::precedence::{Host, NO_LINK};
 use firewall::FirewallCheck;
 
-/// [`PolicyRouting`] needs the name of a VXLAN link, which is never created.
-const NO_LINK: &str = "litek8s-none";
 /// How often the machine's own routes are read again while there are no lanes.
 const REFRESH: Duration = Duration::from_secs(60);
+
+/// What the filter and the routes follow from, besides the machine's own networks.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Inputs {
+    /// The pod networks of this node, and of all nodes.
+    pub(super) own: Vec<IpNet>,
+    pub(super) pods: Vec<IpNet>,
+    pub(super) lanes: Vec<Lane>,
+    pub(super) gateways: MeshGateways,
+    pub(super) host: Host,
+}
 
 pub(super) struct TrustedLan {
     table: ManagedTable,
     routing: PolicyRouting,
-    /// The pod networks and lanes that were applied last, and when.
-    applied: Option<(Vec<IpNet>, Vec<Lane>, Instant)>,
+    /// What was applied last, and when.
+    applied: Option<(Inputs, Instant)>,
     /// The addresses of the node's links in the last full pass.
     links: Vec<(IpNet, u32)>,
     filter: RoutedFilter,
@@ -55,7 +67,8 @@ impl TrustedLan {
     /// Has the next [`sync`](Self::sync) look at the kernel again, if that is worth it. `links` are the node's addresses.
     pub(super) fn doubt(&mut self, links: &[(IpNet, u32)]) {
         let is_settled = self.links == links && self.error.is_none();
-        self.applied.take_if(|(_, lanes, at)| !is_settled || !lanes.is_empty() || at.elapsed() > REFRESH);
+        self.applied
+            .take_if(|(inputs, at)| !is_settled || !inputs.lanes.is_empty() || at.elapsed() > REFRESH);
         links.clone_into(&mut self.links);
     }
 
@@ -65,12 +78,12 @@ impl TrustedLan {
         links.find(|(_, lanes)| lanes.iter().any(|lane| lane.via == via)).map(|(link, _)| link.as_str())
     }
 
-    pub(super) async fn sync(&mut self, pods: Vec<IpNet>, lanes: Vec<Lane>) {
-        if self.applied.as_ref().is_some_and(|applied| (&applied.0, &applied.1) == (&pods, &lanes)) {
+    pub(super) async fn sync(&mut self, inputs: Inputs, overlay: &Overlay) {
+        if self.applied.as_ref().is_some_and(|(applied, _)| *applied == inputs) {
             return;
         }
         let error =
-            self.apply(&pods, &lanes).await.err().map(|error| format!("{:#}", anyhow::Error::from(error)));
+            self.apply(&inputs, overlay).await.err().map(|error| format!("{:#}", anyhow::Error::from(error)));
         if let Some(error) = error.as_ref().filter(|_| error != self.error) {
             tracing::warn!(
                 error,
@@ -78,12 +91,19 @@ impl TrustedLan {
                 "failed to write the filter and routes for the LAN, retrying"
             );
         }
-        (self.applied, self.error) = (Some((pods, lanes, Instant::now())), error);
+        (self.applied, self.error) = (Some((inputs, Instant::now())), error);
     }
 
-    async fn apply(&mut self, pods: &[IpNet], lanes: &[Lane]) -> Result<(), KernelError> {
+    async fn apply(&mut self, inputs: &Inputs, overlay: &Overlay) -> Result<(), KernelError> {
         let written = async {
-            let filter = routing::filter(pods, lanes, &HostNetwork::list(&Netns::current()?).await?);
+            let filter = routing::filter(inputs, &HostNetwork::list(&Netns::current()?).await?);
+            if filter != self.filter {
+                self.firewall.forget_readings();
+                // Some connections stay in WireGuard while the route back to their source is a lane.
+                if !filter.lanes.is_empty() {
+                    overlay.loosen_source_check().await?;
+                }
+            }
             self.table.write(Some(filter.table())).await.map(|_| filter)
         };
         let written = written.await;
@@ -92,9 +112,9 @@ impl TrustedLan {
         self.routing.sync(&routing::routing(&self.filter)).await.and(written.map(drop))
     }
 
-    /// Whether the host's firewall has dropped connections that arrived unencrypted. Removing the node's label, so that it
+    /// What the host's firewall has dropped of the unencrypted packets. Removing the node's label, so that it
     /// is no longer `is_trusted`, starts the check over.
-    pub(super) async fn firewall_drops(&mut self, is_trusted: bool) -> bool {
+    pub(super) async fn firewall_drops(&mut self, is_trusted: bool) -> FirewallDrops {
         let now = Instant::now();
         if !is_trusted {
             self.firewall = FirewallCheck::default();
@@ -103,9 +123,11 @@ impl TrustedLan {
             && self.firewall.is_due(now)
             && let Ok(counters) = self.table.counters().await
         {
-            let [arrived, passed] =
-                RoutedFilter::COUNTERS.map(|chain| counters.get(chain).map_or(0, |one| one.packets));
-            self.firewall.observe(arrived, passed, now);
+            for crossing in Crossing::ALL {
+                let [reached, passed] =
+                    crossing.counters().map(|chain| counters.get(&chain).map_or(0, |one| one.packets));
+                self.firewall.observe(crossing, (reached, passed), now);
+            }
         }
         self.firewall.drops(now)
     }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use kube::ResourceExt;
 use litek8s_crds::{GatewayOnNode, VipGateway, VipGatewaySpec, VipRoute};
-use litek8s_plan::mesh::DEVICE;
+use litek8s_plan::mesh::{DEVICE, MeshGateways};
 use litek8s_plan::{Facts, Gateway, GatewayPod, NextHop, NoNextHop, Observed, Op, Plan, Route, free_mark};
 use litek8s_protocol::reachability::{PeerState, Reachability};
 
@@ -96,8 +96,34 @@ pub(super) fn is_route_of(route: &VipRoute, gateway: &str, spec: &VipGatewaySpec
         && network(&route.spec.destination_cidr) == network(&spec.destination_cidr)
 }
 
+/// The gateways that concern the mesh.
+pub(crate) fn over_mesh(facts: &Facts, plan: &Plan) -> MeshGateways {
+    let mut gateways = MeshGateways { remote: remote(facts, plan), ..MeshGateways::default() };
+    for gateway in &facts.gateways {
+        let Some(standing) = plan.gateways.get(&gateway.name) else { continue };
+        let destination = gateway.destination.trunc();
+        if gateway.pods.iter().any(|pod| pod.local)
+            && (standing.refused.is_none() || plan.is_on_lan_of(gateway))
+        {
+            gateways.served.insert(destination);
+        }
+        let overlaps = |other: &IpNet| destination.contains(other) || other.contains(&destination);
+        let is_shared =
+            facts.gateways.iter().any(|other| other.name != gateway.name && overlaps(&other.destination));
+        let mut exemptions = plan.desired.rules.iter().filter(|rule| rule.is_exemption());
+        if gateways.remote.contains_key(&destination)
+            && standing.pods > 0
+            && !is_shared
+            && !exemptions.any(|rule| rule.to.as_ref().is_some_and(overlaps))
+        {
+            gateways.priorities.insert(destination, gateway.priority);
+        }
+    }
+    gateways
+}
+
 /// The destinations that are reached over the mesh, each with one pod: WireGuard sends a network to a single peer.
-pub(crate) fn over_mesh(facts: &Facts, plan: &Plan) -> BTreeMap<IpNet, IpAddr> {
+fn remote(facts: &Facts, plan: &Plan) -> BTreeMap<IpNet, IpAddr> {
     let applied = |gateway: &&Gateway| {
         plan.gateways.get(&gateway.name).is_some_and(|standing| standing.refused.is_none())
     };

@@ -15,6 +15,7 @@ use litek8s_client::diagnostics::Slot;
 use litek8s_daemon::backoff::Exponential;
 use litek8s_kernel::{Monitor, Notice};
 use litek8s_liveness::AgentReport;
+use litek8s_plan::mesh::MeshGateways;
 use litek8s_plan::{Flow, Op, VipPorts};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -94,8 +95,8 @@ pub(crate) struct Outputs {
     pub(crate) synced: CancellationToken,
     /// The annotations of the agent's Lease.
     pub(crate) lease: watch::Sender<AgentReport>,
-    /// The destinations of gateways that are reached over the mesh, each with its pod.
-    pub(crate) over_mesh: watch::Sender<Option<BTreeMap<IpNet, IpAddr>>>,
+    /// The gateways that concern the mesh.
+    pub(crate) over_mesh: watch::Sender<Option<MeshGateways>>,
     /// The VIPs that this node holds or would take over, with their ports.
     pub(crate) ports: watch::Sender<BTreeMap<IpNet, VipPorts>>,
     /// The gateways that select their clients; `None` while they are neither saved nor listed.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use litek8s_plan::{Family, Route, RouteKey};
+use rtnetlink::packet_route::IpProtocol;
 use rtnetlink::packet_route::address::{
     AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressScope,
 };
@@ -21,9 +22,9 @@ use rtnetlink::packet_route::route::{
     RouteLwEncapType, RouteLwTunnelEncap as Encap, RouteMessage, RouteMetric, RouteMetricLock, RouteNextHop,
     RouteNextHopAttribute, RouteNextHopFlags, RouteProtocol, RouteScope, RouteType,
 };
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange};
 
-use super::model::{PolicyAction, PolicyRoute, PolicyRule, Vxlan};
+use super::model::{HostRule, PolicyAction, PolicyRoute, PolicyRule, UdpPorts, Vxlan};
 use crate::KernelError;
 use crate::routing::{Names, ip_of, number_of, read_any_route, read_any_rule};
 
@@ -115,6 +116,11 @@ pub(super) fn route(
             attributes.push(RouteAttribute::Gateway((*router).into()));
             attributes.push(RouteAttribute::Oif(index(link, names)?));
         }
+        PolicyRoute::ViaWithMtu(router, link, mtu) => {
+            attributes.push(RouteAttribute::Gateway((*router).into()));
+            attributes.push(RouteAttribute::Oif(index(link, names)?));
+            attributes.push(RouteAttribute::Metrics(vec![RouteMetric::Mtu(*mtu)]));
+        }
         PolicyRoute::OnLink(router, links) => {
             let mut hops = Vec::new();
             for link in links {
@@ -194,7 +200,10 @@ pub(super) fn read_route(
         (RouteType::Unicast, None, None) => {
             Some(link.filter(|link| link != vxlan).map_or(PolicyRoute::Discard, PolicyRoute::Link))
         }
-        (RouteType::Unicast, Some(router), None) => link.map(|link| PolicyRoute::Via(router, link)),
+        (RouteType::Unicast, Some(router), None) => link.map(|link| match mtu {
+            Some(mtu) => PolicyRoute::ViaWithMtu(router, link, mtu),
+            None => PolicyRoute::Via(router, link),
+        }),
         (RouteType::Unicast, None, Some(fields)) => read_tunnel(fields, mtu),
         _ => None,
     };
@@ -227,6 +236,7 @@ pub(super) fn rule(rule: &PolicyRule, protocol: RouteProtocol) -> RuleMessage {
     message.header.family = number_of(rule.family);
     message.header.action = action;
     message.header.src_len = rule.from.map_or(0, |from| from.prefix_len());
+    message.header.dst_len = rule.to.map_or(0, |to| to.prefix_len());
     message.attributes = vec![
         RuleAttribute::Priority(rule.priority),
         RuleAttribute::Protocol(protocol),
@@ -235,6 +245,17 @@ pub(super) fn rule(rule: &PolicyRule, protocol: RouteProtocol) -> RuleMessage {
     ];
     message.attributes.extend(target);
     message.attributes.extend(rule.from.map(|from| RuleAttribute::Source(from.network())));
+    message.attributes.extend(rule.to.map(|to| RuleAttribute::Destination(to.network())));
+    message.attributes.extend(rule.ignores_default.then_some(RuleAttribute::SuppressPrefixLen(0)));
+    if let Some(ports) = rule.udp {
+        let ports = match ports {
+            UdpPorts::Source(first, last) => RuleAttribute::SourcePortRange(RulePortRange::new(first, last)),
+            UdpPorts::Destination(first, last) => {
+                RuleAttribute::DestinationPortRange(RulePortRange::new(first, last))
+            }
+        };
+        message.attributes.extend([RuleAttribute::IpProtocol(IpProtocol::Udp), ports]);
+    }
     message.attributes.extend(rule.input.clone().map(RuleAttribute::IifName));
     message.attributes.extend(rule.vni.map(|vni| RuleAttribute::TunId(vni.into())));
     message
@@ -242,23 +263,49 @@ pub(super) fn rule(rule: &PolicyRule, protocol: RouteProtocol) -> RuleMessage {
 
 /// `None` for another protocol's rule.
 pub(super) fn read_rule(message: &RuleMessage, protocol: RouteProtocol) -> Option<PolicyRule> {
-    let (found, ..) = read_any_rule(message).filter(|(_, found, _)| *found == protocol)?;
-    let (mut input, mut vni, mut target) = (None, None, None);
+    let is_expressible = !matches!(message.header.action, RuleAction::Unreachable | RuleAction::Prohibit);
+    let found = read_host_rule(message).filter(|found| found.protocol == u8::from(protocol));
+    found.filter(|_| is_expressible).map(|found| found.rule)
+}
+
+pub(super) fn read_host_rule(message: &RuleMessage) -> Option<HostRule> {
+    let (found, protocol, _) = read_any_rule(message)?;
+    let litek8s_plan::Rule { family, priority, from, to, mark, mask, table } = found;
+    let mut rule =
+        PolicyRule { from, to, mark, mask, ..PolicyRule::new(family, priority, PolicyAction::Nop) };
+    let (mut target, mut has_other_selectors) = (None, message.header.tos != 0);
     for attribute in &message.attributes {
         match attribute {
-            RuleAttribute::IifName(name) => input = Some(name.clone()),
-            RuleAttribute::TunId(id) => vni = u32::try_from(*id).ok(),
+            RuleAttribute::IifName(name) => rule.input = Some(name.clone()),
+            RuleAttribute::TunId(id) => rule.vni = u32::try_from(*id).ok(),
             RuleAttribute::Goto(priority) => target = Some(*priority),
+            RuleAttribute::SuppressPrefixLen(length) => rule.ignores_default = *length == 0,
+            RuleAttribute::SourcePortRange(ports) => {
+                rule.udp = Some(UdpPorts::Source(ports.start, ports.end))
+            }
+            RuleAttribute::DestinationPortRange(ports) => {
+                rule.udp = Some(UdpPorts::Destination(ports.start, ports.end))
+            }
+            RuleAttribute::OifName(_)
+            | RuleAttribute::UidRange(_)
+            | RuleAttribute::IpProtocol(_)
+            | RuleAttribute::L3MDev => {
+                has_other_selectors = true;
+            }
             _ => {}
         }
     }
-    let action = match message.header.action {
-        RuleAction::ToTable => PolicyAction::Lookup(found.table),
+    rule.action = match message.header.action {
+        RuleAction::ToTable => PolicyAction::Lookup(table),
         RuleAction::Goto => PolicyAction::Goto(target?),
         RuleAction::Nop => PolicyAction::Nop,
-        RuleAction::BlackHole => PolicyAction::Blackhole,
+        RuleAction::BlackHole | RuleAction::Unreachable | RuleAction::Prohibit => PolicyAction::Blackhole,
         _ => return None,
     };
-    let litek8s_plan::Rule { family, priority, from, mark, mask, .. } = found;
-    Some(PolicyRule { family, priority, action, from, input, mark, mask, vni })
+    Some(HostRule {
+        protocol: protocol.into(),
+        is_inverted: message.header.flags.contains(RuleFlags::Invert),
+        has_other_selectors: has_other_selectors || rule.udp.is_some(),
+        rule,
+    })
 }

@@ -50,6 +50,8 @@ pub struct PolicyRule {
     pub action: PolicyAction,
     /// `from`, with a prefix length above 0.
     pub from: Option<IpNet>,
+    /// `to`, with a prefix length above 0.
+    pub to: Option<IpNet>,
     /// `iif`
     pub input: Option<String>,
     /// `fwmark`
@@ -58,12 +60,50 @@ pub struct PolicyRule {
     pub mask: u32,
     /// `tun_id`: the VNI that the packet arrived with, which is not 0.
     pub vni: Option<u32>,
+    /// `ipproto udp` with ports. While such a rule exists, the kernel reads the ports of every packet that it routes.
+    pub udp: Option<UdpPorts>,
+    /// `suppress_prefixlength 0`: a default route of the table does not count.
+    pub ignores_default: bool,
+}
+
+/// The first and last UDP port of a rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UdpPorts {
+    /// `sport`
+    Source(u16, u16),
+    /// `dport`
+    Destination(u16, u16),
+}
+
+/// A rule of any program. Every action that refuses a packet is [`PolicyAction::Blackhole`] here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostRule {
+    /// What the model can express of it.
+    pub rule: PolicyRule,
+    /// Its routing protocol number. Most programs leave it 0.
+    pub protocol: u8,
+    /// `not`
+    pub is_inverted: bool,
+    /// Whether it also selects by `oif`, `uidrange`, `ipproto`, ports, `tos` or `l3mdev`.
+    pub has_other_selectors: bool,
 }
 
 impl PolicyRule {
     /// A rule for all packets of the family.
     pub fn new(family: Family, priority: u32, action: PolicyAction) -> Self {
-        Self { family, priority, action, from: None, input: None, mark: 0, mask: 0, vni: None }
+        Self {
+            family,
+            priority,
+            action,
+            from: None,
+            to: None,
+            input: None,
+            mark: 0,
+            mask: 0,
+            vni: None,
+            udp: None,
+            ignores_default: false,
+        }
     }
 }
 
@@ -91,6 +131,8 @@ pub enum PolicyRoute {
     Discard,
     /// To this router on this interface.
     Via(IpAddr, String),
+    /// As [`Self::Via`], with an MTU in bytes that is lower than the interface's.
+    ViaWithMtu(IpAddr, String, u32),
     /// Through the VXLAN link. The outer packet is routed with the mark of the inner one.
     Tunnel {
         /// The VXLAN network identifier, of 24 bits.

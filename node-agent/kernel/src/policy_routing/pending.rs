@@ -2,7 +2,7 @@
 
 use litek8s_plan::{Family, RouteKey};
 
-use super::{Found, PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing};
+use super::{Found, PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, UdpPorts};
 use crate::KernelError;
 
 impl PolicyRouting {
@@ -46,6 +46,9 @@ fn route_text(key: &RouteKey, route: &PolicyRoute, vxlan: &str) -> String {
         PolicyRoute::Discard => format!("{key} dev {vxlan}"),
         PolicyRoute::Link(interface) => format!("{key} dev {interface}"),
         PolicyRoute::Via(router, interface) => format!("{key} via {router} dev {interface}"),
+        PolicyRoute::ViaWithMtu(router, interface, mtu) => {
+            format!("{key} via {router} dev {interface} mtu {mtu}")
+        }
         PolicyRoute::Tunnel { vni, remote, .. } => {
             format!("{key} encap ip id {vni} dst {remote} dev {vxlan}")
         }
@@ -65,9 +68,15 @@ fn rule_text(rule: &PolicyRule) -> String {
     };
     let words = [
         rule.from.map(|from| format!("from {from}")),
+        rule.to.map(|to| format!("to {to}")),
         rule.input.as_ref().map(|input| format!("iif {input}")),
         (rule.mask != 0).then(|| format!("fwmark {:#x}/{:#x}", rule.mark, rule.mask)),
         rule.vni.map(|vni| format!("tun_id {vni}")),
+        rule.udp.map(|ports| match ports {
+            UdpPorts::Source(first, last) => format!("ipproto udp sport {first}-{last}"),
+            UdpPorts::Destination(first, last) => format!("ipproto udp dport {first}-{last}"),
+        }),
+        rule.ignores_default.then(|| "suppress_prefixlength 0".to_owned()),
         Some(format!("{action} priority {}", rule.priority)),
     ];
     words.into_iter().flatten().collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! The two addresses of a node's pod network that are reserved for the node itself.
+//! The addresses of a node's pod network that are reserved for the node itself.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -14,6 +14,13 @@ pub fn pod_side(pod_cidr: IpNet) -> IpAddr {
 /// own WireGuard peer entry, even while its pods are reached through a relay.
 pub fn probe_address(pod_cidr: IpNet) -> IpAddr {
     offset(pod_cidr, pod_cidr.broadcast(), -1)
+}
+
+/// The source that a client gets when the node passes its connection to a pod across a trusted LAN: the network's own
+/// address. Replies to it are routed like those to a pod, also by a neighbour of 0.4.0, while those to [`pod_side`] take
+/// WireGuard.
+pub fn lane_source(pod_cidr: IpNet) -> IpAddr {
+    pod_cidr.network()
 }
 
 /// In a network too small for reserved addresses, the network's own address is used.

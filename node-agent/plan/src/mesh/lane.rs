@@ -3,6 +3,7 @@
 //! Probes travel unencrypted in both directions, between addresses of the two pod networks. They are answered only if both
 //! nodes admit such packets and the LAN passes them, so both ends come to the same verdict.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -32,12 +33,46 @@ pub struct Lane {
     pub via: IpAddr,
     /// Whether the pods' packets take it. Otherwise only probes do.
     pub is_routed: bool,
+    /// The largest packet in bytes that reaches the neighbour, if that is less than the mesh's device allows.
+    pub mtu: Option<u32>,
+    /// Whether the neighbour admits packets to the destinations of its gateways.
+    pub carries_gateways: bool,
+    /// Whether both ends admit the tunnels for clients' addresses and for the clients of gateways.
+    pub carries_tunnels: bool,
+}
+
+/// What the host's firewall has dropped of the packets on a trusted LAN.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct FirewallDrops {
+    /// Forwarded connections. The node then has no lanes, so the probes of its neighbours fail too.
+    pub connections: bool,
+    /// The outer packets of tunnels. Only the tunnels return to WireGuard.
+    pub tunnels: bool,
+}
+
+/// The gateways without a selection of clients, by their destinations, as far as they concern the mesh.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MeshGateways {
+    /// The pod of each gateway that is reached over the mesh.
+    pub remote: BTreeMap<IpNet, IpAddr>,
+    /// The rule priority of each remote gateway that may take a lane: all of its destination leads to its pod.
+    pub priorities: BTreeMap<IpNet, u32>,
+    /// The gateways to whose pods on this node other nodes may send.
+    pub served: BTreeSet<IpNet>,
 }
 
 impl Lane {
     /// A lane that carries only probes.
     pub fn new(own: IpNet, pods: IpNet, via: IpAddr) -> Self {
-        Self { own: own.trunc(), pods: pods.trunc(), via, is_routed: false }
+        Self {
+            own: own.trunc(),
+            pods: pods.trunc(),
+            via,
+            is_routed: false,
+            mtu: None,
+            carries_gateways: false,
+            carries_tunnels: false,
+        }
     }
 }
 
@@ -65,12 +100,17 @@ impl ProbedLane {
 
     /// Whether this is that lane, in whichever state.
     pub(super) fn is(&self, other: &Lane) -> bool {
-        Lane { is_routed: other.is_routed, ..self.lane } == *other
+        (self.lane.own, self.lane.pods, self.lane.via) == (other.own, other.pods, other.via)
     }
 
     /// Whether it has failed, as opposed to being new.
     pub(super) fn has_failed(&self) -> bool {
         !self.lane.is_routed && (self.routed_at.is_some() || self.pulse.losses() >= MAX_LOSSES)
+    }
+
+    /// Whether only its large probes get lost, as between machines with different MTUs.
+    pub(super) fn is_black_hole(&self) -> bool {
+        self.pulse.is_black_hole()
     }
 
     pub(super) fn answered(&mut self, now: u64, sequence: u64) {
@@ -90,7 +130,7 @@ impl ProbedLane {
         }
         // No counter shows what the pods send, so large packets are assumed.
         let is_full = self.pulse.send(now, self.interval(), now, &mut self.sequence)?;
-        Some((self.sequence, if is_full { FULL } else { 0 }))
+        Some((self.sequence, if is_full { self.lane.mtu.unwrap_or(FULL) } else { 0 }))
     }
 
     pub(super) fn wake(&self) -> u64 {

@@ -6,7 +6,7 @@ use litek8s_nft::{
     Chain, ChainType, CtState, CtStatus, Datum, Family, Field, Hook, Match, Rule, Selector, Set, Statement,
     Table, Test, Verdict, protocol,
 };
-use litek8s_plan::mesh::{DEVICE, pod_side};
+use litek8s_plan::mesh::{DEVICE, LANE_TUNNEL_MARK, pod_side};
 
 use super::names::{DEVICE_BIT, ENTRY_NODE, LINK, PORT, PRESERVE, REMOTE_NODE, SOURCE_PORTS, TABLE};
 use super::peers::{Peer, Peers};
@@ -91,23 +91,28 @@ fn outer_packets(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
     };
     let [mut prerouting, mut input, mut forward, mut output] = [(); 4].map(|()| Vec::<Rule>::new());
     let refuse = [Statement::Counter, DROP];
+    let is_on_lane = || Match::is(Selector::Mark(LANE_TUNNEL_MARK), Datum::Mark(LANE_TUNNEL_MARK));
     for &(family, network) in own {
         let (source, ends) = (Selector::Source(family), name("remote-ends", family));
         let to_node = || Match::member([Selector::Destination(family)], ends.as_str());
-        let authentic = [
-            Match::input(DEVICE),
-            Match::member([source], ends.as_str()),
-            Match::is(Selector::SourcePort, Datum::Ports(SOURCE_PORTS.0, SOURCE_PORTS.1)),
-            Match::destination(pod_side(network)),
-        ];
-        prerouting.push(vxlan(&authentic, &[Statement::Notrack]));
-        // The inner packet inherits the mark.
-        input.push(vxlan(&authentic, &[Statement::VerdictMap(vec![source], name("nodes", family))]));
-        input.push(vxlan(&authentic, &[ACCEPT]));
+        let authentic = |way| {
+            [
+                way,
+                Match::member([source], ends.as_str()),
+                Match::is(Selector::SourcePort, Datum::Ports(SOURCE_PORTS.0, SOURCE_PORTS.1)),
+                Match::destination(pod_side(network)),
+            ]
+        };
+        prerouting.push(vxlan(&authentic(Match::input(DEVICE)), &[Statement::Notrack]));
+        for authentic in [Match::input(DEVICE), is_on_lane()].map(authentic) {
+            // The inner packet inherits the mark.
+            input.push(vxlan(&authentic, &[Statement::VerdictMap(vec![source], name("nodes", family))]));
+            input.push(vxlan(&authentic, &[ACCEPT]));
+        }
         forward.push(vxlan(&[to_node(), !Match::input(DEVICE)], &refuse));
         forward.push(vxlan(&[to_node(), Test::CtStatus(CtStatus::DNAT).into()], &refuse));
         // Without the mesh's route it would leave unencrypted.
-        output.push(vxlan(&[to_node(), !Match::output(DEVICE)], &[DROP]));
+        output.push(vxlan(&[to_node(), !Match::output(DEVICE), !is_on_lane()], &[DROP]));
         output.push(vxlan(&[to_node()], &[Statement::Notrack]));
     }
     input.push(vxlan(&[], &refuse));

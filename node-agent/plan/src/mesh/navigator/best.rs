@@ -13,7 +13,7 @@ use super::tls::Tls;
 use crate::PeerKey;
 use crate::mesh::cost::{self, Cost};
 use crate::mesh::diff::ObservedDevice;
-use crate::mesh::lane::ProbedLane;
+use crate::mesh::lane::{FirewallDrops, ProbedLane};
 use crate::mesh::path::ProbeWay;
 use crate::mesh::upgrade::{Upgrade, UpgradeEffect, UpgradeFacts};
 
@@ -33,6 +33,8 @@ pub struct PathFacts {
     pub servers: BTreeSet<String>,
     /// The nodes on a trusted LAN. This node is among them only if it can route without WireGuard.
     pub trusted: BTreeSet<String>,
+    /// The nodes whose lanes admit only packets to pods, because their agent is of 0.4.0.
+    pub pods_only: BTreeSet<String>,
 }
 
 /// Something to do for a better path.
@@ -64,8 +66,7 @@ pub(super) struct Best {
     pub(super) facts: PathFacts,
     pub(super) tasks: Vec<PathTask>,
     pub(super) tls: Tls,
-    /// Whether the host's firewall drops connections that arrive unencrypted.
-    pub(super) firewall_drops: bool,
+    pub(super) firewall_drops: FirewallDrops,
     /// The published costs of the relays.
     costs: BTreeMap<String, u32>,
 }
@@ -120,7 +121,7 @@ impl Navigator {
             let Some(kind) = is_routed.then_some(PathKind::Routed).or(pair.choice.kind) else { continue };
             let mut detail = PathDetail::new(kind);
             detail.cost = self.best.costs.get(name).copied();
-            detail.unrouted = self.why_unrouted(name).filter(|_| kind == PathKind::Lan);
+            detail.unrouted = self.why_unrouted(name, kind);
             let is_ordinary = [PathKind::Lan, PathKind::Udp].map(PathDetail::new).contains(&detail);
             if !is_ordinary || self.pairs.len() <= MAX_REPORTED {
                 details.insert(name.clone(), detail);

@@ -5,7 +5,9 @@ use litek8s_crds::{PathKind, PathState, Unrouted};
 
 use super::{Navigator, PathTask};
 use crate::mesh::candidates::Locality;
-use crate::mesh::lane::{Lane, ProbedLane};
+use crate::mesh::fit::FULL;
+use crate::mesh::lane::{FirewallDrops, Lane, ProbedLane};
+use crate::mesh::path::ProbeWay;
 use crate::mesh::{pod_side, probe_address};
 
 impl Navigator {
@@ -14,9 +16,8 @@ impl Navigator {
         self.pairs.values().flat_map(|pair| &pair.choice.lanes).map(|probed| probed.lane)
     }
 
-    /// Updates whether the host's firewall drops connections that arrive unencrypted. This node then has no lanes, so the
-    /// probes of its neighbours fail too.
-    pub fn set_firewall_drops(&mut self, drops: bool) {
+    /// Updates what the host's firewall drops.
+    pub fn set_firewall_drops(&mut self, drops: FirewallDrops) {
         self.best.firewall_drops = drops;
     }
 
@@ -27,8 +28,13 @@ impl Navigator {
             && facts.reports.contains_key(peer)
     }
 
-    pub(super) fn why_unrouted(&self, peer: &str) -> Option<Unrouted> {
-        if self.best.firewall_drops && self.trusts(peer) {
+    /// On a path that is routed, the reason concerns only the tunnels.
+    pub(super) fn why_unrouted(&self, peer: &str, kind: PathKind) -> Option<Unrouted> {
+        let drops = self.best.firewall_drops;
+        if kind != PathKind::Lan {
+            return (kind == PathKind::Routed && drops.tunnels).then_some(Unrouted::Firewall);
+        }
+        if drops.connections && self.trusts(peer) {
             return Some(Unrouted::Firewall);
         }
         self.pairs.get(peer)?.choice.lanes.iter().any(ProbedLane::has_failed).then_some(Unrouted::Unanswered)
@@ -39,7 +45,13 @@ impl Navigator {
         let inherited = self.best.facts.reports.get(&self.own.name);
         for ((pair, (name, member)), possible) in self.pairs.values_mut().zip(&self.members).zip(possible) {
             let lanes = &mut pair.choice.lanes;
-            lanes.retain(|probed| possible.iter().any(|lane| probed.is(lane)));
+            lanes.retain_mut(|probed| {
+                let current = possible.iter().find(|lane| probed.is(lane));
+                if let Some(lane) = current {
+                    probed.lane = Lane { is_routed: probed.lane.is_routed, ..*lane };
+                }
+                current.is_some()
+            });
             // Another host may have the peer's address here. Only WireGuard shows that it is the peer.
             let locality =
                 pair.path.proven_endpoint().map(|at| self.around.locality(at, &member.node.candidates));
@@ -54,7 +66,14 @@ impl Navigator {
             }
             for probed in lanes {
                 let Some((number, size)) = probed.poll(now) else { continue };
-                let Lane { own, pods, via, .. } = probed.lane;
+                let Lane { own, pods, via, is_routed, .. } = probed.lane;
+                // A neighbour that is booting lacks its address in the mesh, and would pass the probe on to its router.
+                if !is_routed && pair.path.state() != PathState::Direct {
+                    continue;
+                }
+                if probed.is_black_hole() {
+                    pair.path.check_mtu(ProbeWay::Direct);
+                }
                 self.best.tasks.push(PathTask::LanProbe {
                     via,
                     from: probe_address(own),
@@ -68,17 +87,20 @@ impl Navigator {
 
     /// A lane for each family in which both nodes have a pod network and an address on the same link.
     fn possible_lanes(&self, peer: &str) -> Vec<Lane> {
-        let member = self.members.get(peer).filter(|_| self.trusts(peer) && !self.best.firewall_drops);
+        let (facts, drops) = (&self.best.facts, self.best.firewall_drops);
+        let member = self.members.get(peer).filter(|_| self.trusts(peer) && !drops.connections);
         let Some(node) = member.map(|member| &member.node) else { return Vec::new() };
+        // WireGuard's packets cross the same LAN, so its search for their size holds here too.
+        let mtu = self.pairs.get(peer).map(|pair| pair.path.mtu()).filter(|mtu| *mtu != FULL);
+        let theirs = facts.reports.get(peer).and_then(|report| report.peers.get(&self.own.name)?.unrouted);
+        let carries_gateways = !facts.pods_only.contains(peer);
+        let carries_tunnels = carries_gateways && !drops.tunnels && theirs != Some(Unrouted::Firewall);
         let lane = |own: &IpNet| {
             let is_ipv4 = own.addr().is_ipv4();
             let pods = node.pod_cidrs.iter().find(|pods| pods.addr().is_ipv4() == is_ipv4)?;
             let overlaps = pods.contains(own) || own.contains(pods);
-            Some(Lane::new(
-                *own,
-                *pods,
-                self.around.neighbour(&node.candidates, is_ipv4).filter(|_| !overlaps)?,
-            ))
+            let via = self.around.neighbour(&node.candidates, is_ipv4).filter(|_| !overlaps)?;
+            Some(Lane { mtu, carries_gateways, carries_tunnels, ..Lane::new(*own, *pods, via) })
         };
         self.own.pod_cidrs.iter().filter_map(lane).collect()
     }

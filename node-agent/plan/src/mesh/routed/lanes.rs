@@ -1,0 +1,214 @@
+//! What the table has while the node has lanes: which packets they admit, and which connections take them.
+//!
+//! | Packet | On a lane |
+//! | --- | --- |
+//! | between pods, or between a pod and a gateway's destination | as it is |
+//! | of a client that a Service leads to a neighbour's pod | with the source [`lane_source`] |
+//! | of a tunnel | with [`LANE_TUNNEL_MARK`], for which the tunnel's table admits it |
+//! | to or from the node's own ports | never |
+//!
+//! Routes cannot tell a Service's client from another stranger, so they lead every forwarded packet to the lane, and the
+//! exceptions get [`OFF_LANE_MARK`]. The replies then pass a strict `rp_filter`, which looks at no mark.
+
+use ipnet::IpNet;
+use litek8s_nft::{
+    Chain, CtState, CtStatus, Datum, Family, Hook, Match, Nat, Rule, Selector, Statement, Table, Test,
+    Verdict, protocol,
+};
+
+use super::{
+    Crossing, LANE_TUNNEL_MARK, OFF_LANE_MARK, RAW_PRIORITY, ROUTED_MARK, RoutedFilter, TUNNEL_PORTS, accept,
+    add_set, append, goto, is_translated, source_nat,
+};
+use crate::mesh::{Lane, lane_source, pod_side, probe_address};
+
+/// After all destination NAT, and after the programs that overwrite marks.
+const CHOICE_PRIORITY: i32 = 190;
+/// Our own filters end at -10. iptables is at 0, and firewalld at 10.
+const BEFORE_FIREWALL: i32 = -9;
+const AFTER_FIREWALL: i32 = 100;
+/// The ICMP types of echo requests and replies.
+const PROBE_TYPES: [(Family, u8); 4] =
+    [(Family::V4, 8), (Family::V4, 0), (Family::V6, 128), (Family::V6, 129)];
+/// `IPS_CONFIRMED`: the connection's first packet has passed.
+const CONFIRMED: CtStatus = CtStatus(0x8);
+
+const ACCEPT: Statement = Statement::Verdict(Verdict::Accept);
+const SET_ROUTED: Statement = Statement::SetCtMark { mask: ROUTED_MARK, value: ROUTED_MARK };
+const SET_TUNNEL: Statement = Statement::SetMark { mask: LANE_TUNNEL_MARK, value: LANE_TUNNEL_MARK };
+
+pub(super) fn add_to(table: &mut Table, filter: &RoutedFilter) {
+    if filter.lanes.is_empty() {
+        return;
+    }
+    fixed_chains(table, filter);
+    for (index, (link, lanes)) in filter.lanes.iter().enumerate() {
+        for family in Family::ALL {
+            let lanes: Vec<&Lane> =
+                lanes.iter().filter(|lane| Family::of(lane.pods.addr()) == family).collect();
+            let Some(own) = lanes.iter().map(|lane| lane.own).min() else { continue };
+            let neighbours =
+                add_set(table, &format!("lan{index}-"), family, lanes.iter().map(|lane| lane.pods));
+            let lan = Lan { filter, index, link, family, own, lanes, neighbours };
+            lan.pods_and_clients(table);
+            lan.gateways(table);
+            lan.tunnels(table);
+        }
+    }
+    append(table, "to-node", [Rule::always(Verdict::Drop)]);
+}
+
+/// The chains that the rules of each link are appended to. Those of the type `nat` see only a connection's first packet.
+fn fixed_chains(table: &mut Table, filter: &RoutedFilter) {
+    let is_routed = Match::is(Selector::CtMark(ROUTED_MARK), Datum::Mark(ROUTED_MARK));
+    let settled =
+        filter.own.iter().map(|own| Match::source(*own)).chain([is_routed]).map(|test| accept([test]));
+    // A connection that began in WireGuard has the node's own address, whose replies come through WireGuard.
+    let is_new_client =
+        [Test::CtState(CtState::NEW).into(), is_translated(), !Match::from(Test::CtStatus(CtStatus::SNAT))];
+    let strangers = [
+        accept(is_new_client),
+        Rule::always(Statement::SetMark { mask: OFF_LANE_MARK, value: OFF_LANE_MARK }),
+    ];
+    let own_addresses = filter.own.iter().flat_map(|own| [pod_side(*own), probe_address(*own)]);
+    let to_node = own_addresses.map(|address| Rule::new([Match::destination(address)], [goto("to-node")]));
+    let probes = PROBE_TYPES.map(|(family, number)| accept([Test::IcmpType(family, number).into()]));
+    let not_first =
+        [Test::CtStatus(CONFIRMED).into(), Test::CtState(CtState::INVALID | CtState::UNTRACKED).into()];
+    let chains = [
+        ("from-lan", Chain::regular(to_node)),
+        ("to-node", Chain::regular(probes)),
+        ("choice", Chain::filter(Hook::Prerouting, CHOICE_PRIORITY, settled)),
+        ("from-strangers", Chain::regular(strangers)),
+        (
+            "before-firewall",
+            Chain::filter(Hook::Forward, BEFORE_FIREWALL, not_first.map(|test| accept([test]))),
+        ),
+        // Before all masquerading, which would also change this node's probes.
+        ("after-firewall", Chain::nat(Hook::Postrouting, 0, [])),
+    ];
+    table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
+    let counters = Crossing::ALL.into_iter().flat_map(Crossing::counters);
+    table.chains.extend(counters.map(|name| (name, Chain::regular([Rule::always(Statement::Counter)]))));
+    if !filter.has_tunnels {
+        return;
+    }
+    // Anybody on the LAN can wrap a packet. It gets no further into the node than to what a Service or host port opens.
+    let is_unwrapped = [
+        Match::is(Selector::Mark(LANE_TUNNEL_MARK), Datum::Mark(LANE_TUNNEL_MARK)),
+        Match::input("litek8s-vx"),
+    ];
+    let is_reply = Test::CtState(CtState::ESTABLISHED | CtState::RELATED).into();
+    let chains = [
+        (
+            "unwrapped",
+            Chain::regular([accept([is_reply]), accept([is_translated()]), Rule::always(Verdict::Drop)]),
+        ),
+        (
+            "tunnels-arrived",
+            Chain::filter(Hook::Input, AFTER_FIREWALL, [Rule::new(is_unwrapped, [goto("unwrapped")])]),
+        ),
+        ("tunnels-leaving", Chain::filter(Hook::Output, RAW_PRIORITY, [])),
+        ("tunnels-left", Chain::filter(Hook::Output, AFTER_FIREWALL, [])),
+    ];
+    table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
+}
+
+/// The lanes of one link and family.
+struct Lan<'a> {
+    filter: &'a RoutedFilter,
+    index: usize,
+    link: &'a str,
+    family: Family,
+    own: IpNet,
+    lanes: Vec<&'a Lane>,
+    /// The name of the set of the neighbours' pod networks.
+    neighbours: String,
+}
+
+impl Lan<'_> {
+    fn pods_and_clients(&self, table: &mut Table) {
+        let (from, to) = (self.arriving(&self.neighbours), self.leaving(&self.neighbours));
+        let is_stranger = || !Match::source(self.own);
+        append(
+            table,
+            "from-pods",
+            [Rule::new(with(&from, [Match::destination(self.own)]), [goto("from-lan")])],
+        );
+        let to_neighbour = Match::member([Selector::Destination(self.family)], &*self.neighbours);
+        let choice = [
+            Rule::new(from.clone(), [SET_ROUTED, ACCEPT]),
+            Rule::new([to_neighbour], [goto("from-strangers")]),
+        ];
+        append(table, "choice", choice);
+        let of_client = with(&to, [is_translated(), is_stranger()]);
+        for (side, chain) in ["before-firewall", "after-firewall"].into_iter().enumerate() {
+            let rules = [
+                Rule::new(from.clone(), [count(Crossing::FromNeighbour, side)]),
+                Rule::new(of_client.clone(), [count(Crossing::FromClient, side)]),
+                Rule::new(to.clone(), [SET_ROUTED]),
+            ];
+            append(table, chain, rules);
+        }
+        let snat = Statement::Snat { to: Nat::Address(lane_source(self.own)), fully_random: true };
+        source_nat(table).push(Rule::new(of_client, [snat]));
+    }
+
+    /// The replies of a gateway take the lane if the connection has arrived on it.
+    fn gateways(&self, table: &mut Table) {
+        let served = self.add_set(table, "served", self.filter.gateways.served.iter().copied());
+        let to_served = Match::member([Selector::Destination(self.family)], served);
+        let admitted =
+            with(&self.arriving(&self.neighbours), [to_served, !Match::from(Test::LocalDestination)]);
+        append(table, "from-pods", [accept(admitted)]);
+        let behind = self.lanes.iter().flat_map(|lane| self.filter.gateways_behind(lane));
+        let behind = self.add_set(table, "behind", behind.map(|(destination, _)| destination));
+        let to_gateway = with(&self.leaving(&behind), [Match::source(self.own)]);
+        append(table, "before-firewall", [Rule::new(to_gateway, [SET_ROUTED])]);
+    }
+
+    /// Every neighbour's tunnel is admitted, because the two ends change their routes one after the other.
+    fn tunnels(&self, table: &mut Table) {
+        if !self.filter.has_tunnels {
+            return;
+        }
+        let routed = self.lanes.iter().filter(|lane| self.filter.routes_tunnels(lane));
+        let ends = self.add_set(table, "tunnel-ends", routed.map(|lane| pod_side(lane.pods).into()));
+        let ports = Datum::Ports(TUNNEL_PORTS.0, TUNNEL_PORTS.1);
+        let vxlan = [Match::protocol(protocol::UDP), Match::is(Selector::DestinationPort, ports)];
+        let (from, to) = (with(&vxlan, self.arriving(&ends)), with(&vxlan, self.leaving(&ends)));
+        let admitted = with(&vxlan, self.arriving(&self.neighbours));
+        let rules = [
+            ("to-node", Rule::new(from.clone(), [count(Crossing::TunnelIn, 0)])),
+            ("to-node", Rule::new(admitted, [SET_TUNNEL, Statement::Notrack, ACCEPT])),
+            ("tunnels-arrived", Rule::new(from, [count(Crossing::TunnelIn, 1)])),
+            (
+                "tunnels-leaving",
+                Rule::new(to.clone(), [SET_TUNNEL, Statement::Notrack, count(Crossing::TunnelOut, 0)]),
+            ),
+            ("tunnels-left", Rule::new(to, [count(Crossing::TunnelOut, 1)])),
+        ];
+        rules.into_iter().for_each(|(chain, rule)| append(table, chain, [rule]));
+    }
+
+    fn add_set(&self, table: &mut Table, stem: &str, networks: impl Iterator<Item = IpNet>) -> String {
+        add_set(table, &format!("{stem}{}-", self.index), self.family, networks)
+    }
+
+    fn arriving(&self, sources: &str) -> [Match; 2] {
+        [Match::input(self.link), Match::member([Selector::Source(self.family)], sources)]
+    }
+
+    fn leaving(&self, destinations: &str) -> [Match; 2] {
+        [Match::output(self.link), Match::member([Selector::Destination(self.family)], destinations)]
+    }
+}
+
+fn with(matches: &[Match], more: impl IntoIterator<Item = Match>) -> Vec<Match> {
+    matches.iter().cloned().chain(more).collect()
+}
+
+/// Counts a packet before the firewall (`side` 0) or after it (1).
+fn count(crossing: Crossing, side: usize) -> Statement {
+    Verdict::Jump(crossing.counters()[side].clone()).into()
+}
