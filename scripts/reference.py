@@ -34,7 +34,8 @@ MARKER = "<!-- `make fix` writes the rest of this page from the sources: see scr
 # The sections of each page, in their order.
 SECTIONS = {
     "labels": "Set by you; Set by litek8s",
-    "reasons": """Conditions; Services; Events of Services; VIPs without a node; Why a VIP stays or moves; VipAddress;
+    "reasons": """Conditions; Services; Events of Services; Events of Ingresses; VIPs without a node;
+        Why a VIP stays or moves; VipAddress;
         VipConfig; VipNetwork; A node's problems with VIPs; BgpPeer; VipGateway; MeshPeer; Network policies; Nodes;
         The API's VIP; Pods; Volumes; Backups; The state of a backup; Why a PVC is not backed up; Why a backup failed;
         Notifications; doctor: servers; doctor: nodes; doctor: workloads; doctor: volumes and backups;

@@ -127,6 +127,10 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
+  # The .local hosts of an Ingress get names.
+  - apiGroups: [networking.k8s.io]
+    resources: [ingresses]
+    verbs: [list, watch]
   - apiGroups: [netwrangler.dev]
     resources: [bgppeers, vipconfigs, vipnetworks]
     verbs: [list, watch]

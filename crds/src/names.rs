@@ -60,10 +60,11 @@ pub const ANNOTATION_DRAIN: &str = "netwrangler.dev/drain";
 /// `release` it moves at once to a node with a ready endpoint; with `keep` it stays until they are gone, at most for
 /// the stabilisation window. The default is `release` with `externalTrafficPolicy: Local`, and `keep` otherwise.
 pub const ANNOTATION_TERMINATING: &str = "netwrangler.dev/terminating";
-/// Annotation of a Service, by the user: a name that multicast DNS resolves to its VIPs, with or without `.local`.
+/// Annotation of a Service, by the user: the names that multicast DNS resolves to its VIPs, separated by commas, with
+/// or without `.local`.
 pub const ANNOTATION_MDNS_NAME: &str = "netwrangler.dev/mdns-name";
-/// Annotation of a VipAddress, by the controller: a JSON object with the multicast DNS name of each of its Services,
-/// without `.local`, and all addresses of that name.
+/// Annotation of a VipAddress, by the controller: a JSON object with the multicast DNS names of its VIP, without
+/// `.local`, each with all addresses of that name.
 pub const ANNOTATION_MDNS_NAMES: &str = "netwrangler.dev/mdns-names";
 /// Annotation of a Service, by the user: whether ports that are not the Service's are [`OPEN`] or, by default,
 /// [`CLOSED`] at its VIPs.

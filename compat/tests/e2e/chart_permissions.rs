@@ -95,6 +95,7 @@ async fn agents_and_controllers_may_do_what_they_need_and_nothing_else() -> Resu
         "list,watch /pods",
         "list,watch discovery.k8s.io/endpointslices",
         "list networking.k8s.io/servicecidrs",
+        "list,watch networking.k8s.io/ingresses",
         "patch /services/status",
         "create,patch /events",
         "get,list,watch apiextensions.k8s.io/customresourcedefinitions meshpeers.litek8s.dev",

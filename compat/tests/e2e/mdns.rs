@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use litek8s_compat::{Background, Cluster, eventually, tool};
 use litek8s_lab::{Home, Layout, Member};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::manifests::{classed, endpoints, list, short_form};
@@ -73,6 +73,8 @@ async fn a_name_follows_its_vip_and_gives_way_to_a_device() -> Result<()> {
     for (node, own) in [("node-1.local", "10.99.0.2"), ("node-2.local", "10.99.0.3")] {
         laptop.await_address(node, own)?;
     }
+    add_ingress(&cluster, "wiki", &["wiki.local".to_owned()], VIP)?;
+    laptop.await_address("wiki.local", VIP)?;
     a_flood_of_queries_gets_one_answer_a_second(&cluster, &cluster.lab.add_host("flood", &HOME, 101).await?)?;
 
     let holder = eventually("the VIP to be ready", || cluster.holder(VIP))?;
@@ -81,6 +83,7 @@ async fn a_name_follows_its_vip_and_gives_way_to_a_device() -> Result<()> {
     // This machine has nothing in its cache.
     let phone = Avahi::start(&cluster, &cluster.lab.add_host("phone", &HOME, 102).await?, "phone")?;
     phone.await_address("photos.local", VIP)?;
+    phone.await_address("wiki.local", VIP)?;
     a_device_that_never_probed_gets_the_name(&cluster, &cluster.lab.add_host("camera", &HOME, 103).await?)?;
     phone.await_address("photos-2.local", VIP)?;
 
@@ -92,13 +95,14 @@ async fn a_name_follows_its_vip_and_gives_way_to_a_device() -> Result<()> {
             &format!("netwrangler.dev/mdns-name={name}"),
         ])
     };
-    rename("laptop.local")?;
+    rename("laptop.local,git")?;
     cluster.api().await_event(
         "reason=MdnsNameConflict",
         "answers for laptop.local, so the Service answers to laptop-2.local",
     )?;
     phone.await_address("laptop-2.local", VIP)?;
     phone.await_address("laptop.local", "10.99.0.100")?;
+    phone.await_address("git.local", VIP)?;
     rename("my photos")?;
     cluster.api().await_condition(
         &["service/web"],
@@ -106,6 +110,16 @@ async fn a_name_follows_its_vip_and_gives_way_to_a_device() -> Result<()> {
         r#""my photos" is not a name"#,
     )?;
     cluster.passed()
+}
+
+/// Creates an Ingress, and writes its address as an ingress controller would.
+pub(crate) fn add_ingress(cluster: &Cluster, name: &str, hosts: &[String], address: &str) -> Result<()> {
+    let rules: Vec<Value> = hosts.iter().map(|host| json!({"host": host})).collect();
+    let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": name}, "spec": {"rules": rules}});
+    cluster.kubectl.apply(&list(&[ingress]))?;
+    let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
+    cluster.kubectl.ok(&["patch", "ingress", name, "--subresource=status", "--type=merge", "-p", &status])?;
+    Ok(())
 }
 
 fn choose_the_first_home(cluster: &Cluster) -> Result<()> {

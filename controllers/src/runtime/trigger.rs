@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use litek8s_client::Object;
 use tokio::sync::Notify;
 
@@ -17,6 +18,9 @@ pub(crate) struct Debounce {
     pub(crate) max: Duration,
 }
 
+/// How long a change that nothing waits for may stay unhandled.
+const UNHURRIED: Duration = Duration::from_secs(1);
+
 /// Signals that something changed, not what. Clones signal the same loop.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trigger(Arc<Signals>);
@@ -25,6 +29,7 @@ pub(crate) struct Trigger(Arc<Signals>);
 struct Signals {
     changed: Notify,
     urgent: Notify,
+    unhurried: Notify,
 }
 
 impl Trigger {
@@ -39,6 +44,11 @@ impl Trigger {
         self.fire();
     }
 
+    /// Reports a change that can wait for the next one, or else for a second.
+    pub(crate) fn fire_unhurried(&self) {
+        self.0.unhurried.notify_one();
+    }
+
     /// A handler for a watch that reports each of its changes.
     pub(crate) fn on_change<K: Object>(&self) -> impl Fn(&Change<'_, K>) + Send + Sync + use<K> {
         let trigger = self.clone();
@@ -51,8 +61,12 @@ impl Trigger {
 
     /// Returns when something changed since the previous call returned, after the debounce if there is one.
     pub(crate) async fn wait(&self, debounce: Option<Debounce>) {
-        let Signals { changed, urgent } = &*self.0;
-        changed.notified().await;
+        let Signals { changed, urgent, unhurried } = &*self.0;
+        tokio::select! {
+            biased;
+            () = changed.notified() => {}
+            () = unhurried.notified().then(|()| tokio::time::sleep(UNHURRIED)) => return,
+        }
         let Some(Debounce { quiet, max }) = debounce else { return };
         let calm = async { while tokio::time::timeout(quiet, changed.notified()).await.is_ok() {} };
         tokio::select! {

@@ -82,13 +82,13 @@ impl Controller for VipController {
         if !self.startup_taint {
             inputs.nodes.iter_mut().for_each(|node| node.freed = None);
         }
-        let Plan { decision, statuses, sharers, probes, .. } =
+        let Plan { decision, statuses, sharers, probes, names, .. } =
             decide(&inputs, &memory.unwrap_or_else(|| Memory::recall(&inputs)));
         self.executor.metrics.decided(&inputs.nodes, &decision, started.elapsed());
         self.executor.metrics.time_handovers(&mut self.moving, &decision, started);
         tracing::debug!("{decision}");
         self.memory = Some((decision.memory.clone(), now));
-        let round = Round::new(&inputs, &sharers, &probes, &objects, &self.caches);
+        let round = Round::new(&inputs, &sharers, &probes, &names, &objects, &self.caches);
         // Each write has a backoff of its own.
         let retry = self.executor.execute(&decision, &round).await;
         // A deletion is followed by another round, for which a VIP may be waiting.

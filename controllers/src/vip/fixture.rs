@@ -108,7 +108,7 @@ pub(crate) fn service(name: &str, ips: &[&str], endpoints: &[(&str, u8)]) -> Ser
         lacking: Vec::new(),
         withheld: Vec::new(),
         history: Default::default(),
-        mdns_name: None,
+        mdns_names: Default::default(),
         pool: None,
         unnamed: None,
         families: Vec::new(),

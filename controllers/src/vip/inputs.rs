@@ -34,6 +34,7 @@ pub(crate) use address::{Address, AddressKey};
 pub(crate) use agents::Agents;
 pub(crate) use guards::GuardFact;
 use guards::KubeletGuards;
+pub(crate) use mdns::Ingress;
 pub(crate) use membership::Exclusion;
 pub use network::Network;
 pub use node::Freed;
@@ -62,6 +63,10 @@ pub struct Inputs {
     pub services: Vec<Service>,
     /// All VipAddresses, including those of other managers.
     pub addresses: Vec<Address>,
+    /// The Ingresses with `.local` hosts.
+    pub(crate) ingresses: Vec<Ingress>,
+    /// The `.local` names that the VipAddresses have, each with its addresses.
+    pub(crate) published_names: BTreeMap<String, BTreeSet<IpAddr>>,
     /// The labels of all Namespaces.
     pub(crate) namespaces: BTreeMap<String, BTreeMap<String, String>>,
     /// The route tables of all VipGateways.
@@ -134,6 +139,8 @@ impl Inputs {
             agents: Agents::read(objects, &outages, diagnoses, now),
             services,
             addresses: objects.addresses.iter().map(|address| Address::read(address, manager)).collect(),
+            ingresses: objects.ingresses.iter().filter_map(|ingress| Ingress::read(ingress)).collect(),
+            published_names: mdns::published(objects),
             namespaces: objects.namespaces.iter().map(|one| (one.name_any(), one.labels().clone())).collect(),
             gateway_tables: tables.filter_map(|table| u32::try_from(table).ok()).collect(),
             guards: guards
@@ -162,6 +169,14 @@ impl Inputs {
 
     pub(crate) fn network(&self, name: &str) -> Option<&Network> {
         self.networks.iter().find(|network| network.name == name)
+    }
+
+    /// Whether a namespace may have VIPs of a network, by its labels.
+    pub(crate) fn admits(&self, network: &Network, namespace: &str) -> bool {
+        let selector = network.spec.namespace_selector.as_ref();
+        selector.is_none_or(|selector| {
+            self.namespaces.get(namespace).is_some_and(|labels| selector.matches(labels))
+        })
     }
 
     /// Whether an agent's finding is about a VipNetwork that its node is not on, and so needs no fix.

@@ -16,6 +16,7 @@ mod networks;
 
 // Which Service may have which address.
 mod grants;
+pub(crate) mod mdns;
 mod pool;
 mod sharing;
 

@@ -1,4 +1,5 @@
-//! Pods on what only the virtual machine has: cgroup v2, NFS, ipvlan, a TPM, a Btrfs that may be filled, and memory that nobody else uses.
+//! Pods on what only the virtual machine has: cgroup v2, NFS, ipvlan, a TPM, a Btrfs that may be filled, memory that nobody else uses,
+//! and a kernel that may be flooded with multicast.
 //! `scripts/vm.sh --clusters` runs these tests; anywhere else they fail before they have done anything.
 
 #[path = "vm/btrfs.rs"]
@@ -9,6 +10,8 @@ mod cgroups;
 mod fencing;
 #[path = "vm/ipvlan.rs"]
 mod ipvlan;
+#[path = "vm/mdns.rs"]
+mod mdns;
 #[path = "vm/nfs.rs"]
 mod nfs;
 #[path = "vm/tpm.rs"]

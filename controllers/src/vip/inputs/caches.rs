@@ -2,16 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::Ingress;
 use kube::ResourceExt;
-use litek8s_client::Selector;
+use litek8s_client::{Object, Selector};
 use litek8s_crds::{VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
 
-use super::objects::{Objects, SERVICE_NAME, is_guarded};
-use super::{address, guards};
+use super::objects::{Objects, SERVICE_NAME, is_deleting, is_guarded};
+use super::{address, guards, mdns};
 use crate::runtime::{AgentLeases, Cache, Change, PodSummary, Trigger, Watches, lock};
+
+/// How long the first decision waits for the list of Ingresses. Without the permission to list them, VIPs must still move.
+const INGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The Services that ask for VIPs, by namespace and name. The EndpointSlices of all others are of no concern.
 #[derive(Default)]
@@ -43,6 +48,7 @@ pub(crate) struct Caches {
     slices: Cache<EndpointSlice>,
     /// As of the last call of [`Self::objects`]. A change that adds a Service to it wakes the controller itself.
     asking: Arc<Mutex<Asking>>,
+    ingresses: Cache<Ingress>,
     nodes: Cache<Node>,
     namespaces: Cache<Namespace>,
     configs: Cache<VipConfig>,
@@ -64,7 +70,8 @@ impl Caches {
         let (for_addresses, for_agents) = (trigger.clone(), trigger.clone());
         let asking = Arc::<Mutex<Asking>>::default();
         Self {
-            services: watches.subscribe(Selector::all(), trigger.on_change()),
+            services: watches
+                .subscribe(Selector::all(), on_edit(&trigger, |old: &Service, new| old.spec == new.spec)),
             slices: watches.subscribe::<EndpointSlice>(Selector::all(), {
                 let (asking, trigger) = (asking.clone(), trigger.clone());
                 move |change| {
@@ -74,10 +81,20 @@ impl Caches {
                 }
             }),
             asking,
+            ingresses: watches.subscribe::<Ingress>(Selector::all(), {
+                let trigger = trigger.clone();
+                move |change| match change {
+                    Change::Relisting | Change::Listed => {}
+                    Change::Applied { old, new }
+                        if old.and_then(mdns::Ingress::read) == mdns::Ingress::read(new) => {}
+                    Change::Applied { .. } | Change::Deleted(_) => trigger.fire(),
+                }
+            }),
             nodes: watches.subscribe(Selector::all(), trigger.on_change()),
             namespaces: watches.subscribe(Selector::all(), trigger.on_change()),
             configs: watches.subscribe(Selector::all(), trigger.on_change()),
-            networks: watches.subscribe(Selector::all(), trigger.on_change()),
+            networks: watches
+                .subscribe(Selector::all(), on_edit(&trigger, |old: &VipNetwork, new| old.spec == new.spec)),
             gateways: watches.subscribe(Selector::all(), trigger.on_change()),
             guards: watches.subscribe(Selector::all(), trigger.on_change()),
             addresses: watches.subscribe::<VipAddress>(Selector::all(), move |change| match change {
@@ -109,6 +126,11 @@ impl Caches {
         self.guards.synced().await;
         self.addresses.synced().await;
         self.agents.cache.synced().await;
+        if tokio::time::timeout(INGRESS_TIMEOUT, self.ingresses.synced()).await.is_err() {
+            tracing::warn!(
+                "failed to list Ingresses in time; their .local hosts get no names until that succeeds"
+            );
+        }
     }
 
     /// Everything that is cached now.
@@ -126,6 +148,7 @@ impl Caches {
             gateways: self.gateways.all(),
             guards: self.guards.all(),
             addresses: self.addresses.all(),
+            ingresses: self.ingresses.all(),
             leases: self.agents.facts(),
             balancing_addresses: OnceLock::new(),
         };
@@ -152,6 +175,26 @@ impl Caches {
     /// A VipAddress.
     pub(crate) fn address(&self, namespace: &str, name: &str) -> Option<Arc<VipAddress>> {
         self.addresses.get(namespace, name)
+    }
+}
+
+/// A handler for a kind whose status the controller writes. Each round reads all VIPs, so a new status alone causes none at
+/// once: it is nearly always the controller's own.
+fn on_edit<K: Object>(
+    trigger: &Trigger,
+    has_same_spec: fn(&K, &K) -> bool,
+) -> impl Fn(&Change<'_, K>) + Send + Sync + use<K> {
+    let trigger = trigger.clone();
+    let is_same = move |old: &K, new: &K| {
+        has_same_spec(old, new)
+            && (&old.meta().uid, old.labels(), old.annotations())
+                == (&new.meta().uid, new.labels(), new.annotations())
+            && is_deleting(old) == is_deleting(new)
+    };
+    move |change| match change {
+        Change::Relisting => {}
+        Change::Applied { old: Some(old), new } if is_same(old, new) => trigger.fire_unhurried(),
+        Change::Applied { .. } | Change::Deleted(_) | Change::Listed => trigger.fire(),
     }
 }
 

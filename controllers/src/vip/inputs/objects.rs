@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::Ingress;
 use kube::ResourceExt;
 use litek8s_crds::load_balancer::{self, Balancer, Facts};
 use litek8s_crds::{
@@ -43,6 +44,8 @@ pub struct Objects {
     pub guards: Vec<Arc<VipGuard>>,
     /// The VipAddresses.
     pub addresses: Vec<Arc<VipAddress>>,
+    /// They only give names to VIPs.
+    pub(crate) ingresses: Vec<Arc<Ingress>>,
     /// `None` while no Service needs them, or while they are not listed yet.
     pub(crate) pods: Option<Vec<Arc<PodSummary>>>,
     /// The agents' Leases.

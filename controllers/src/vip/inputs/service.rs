@@ -33,8 +33,8 @@ pub struct Service {
     /// The addresses from a pool that it does not have yet, because another device may use them.
     pub(crate) withheld: Vec<IpAddr>,
     pub(crate) history: History,
-    /// Its name in multicast DNS, or why the one that it asks for is ignored.
-    pub(crate) mdns_name: Option<mdns::Name>,
+    /// The `.local` names that it asks for.
+    pub(crate) mdns_names: BTreeSet<mdns::Name>,
     /// The pool that it asks for, even if it lists addresses.
     pub(crate) pool: Option<String>,
     /// Its `ipFamilies`; empty if they are not set.
@@ -132,13 +132,7 @@ impl Service {
             let own = slices.get(&(namespace.as_str(), name.as_str()));
             Self::read(service, objects, own.map_or(&[], Vec::as_slice))
         });
-        let mut services = Vec::from_iter(services);
-        let named =
-            services.iter_mut().filter_map(|one| Some((one.created, &one.key, one.mdns_name.as_mut()?)));
-        let mut named = Vec::from_iter(named);
-        named.sort_by_key(|&(created, key, _)| (created, key));
-        mdns::refuse_duplicates(named.into_iter().map(|(_, key, name)| (key, name)));
-        services
+        services.collect()
     }
 
     fn read(service: &core::Service, objects: &Objects, slices: &[&EndpointSlice]) -> Self {
@@ -163,7 +157,11 @@ impl Service {
             lacking: Vec::new(),
             withheld: Vec::new(),
             history: History::of(service),
-            mdns_name: service.annotations().get(names::ANNOTATION_MDNS_NAME).map(|text| mdns::read(text)),
+            mdns_names: service
+                .annotations()
+                .get(names::ANNOTATION_MDNS_NAME)
+                .map(|text| mdns::read(text))
+                .unwrap_or_default(),
             pool: request.and_then(|request| request.pool.clone()),
             families: spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_default(),
             egress: matches!(egress, Some(names::ENABLED | names::REQUIRED)),

@@ -1,20 +1,16 @@
 //! The annotations of a VipAddress that follow its Service and the cluster. They are not in its specification, which
 //! never changes: a new port must not interrupt the VIP. Pure.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use kube::ResourceExt;
 use litek8s_crds::{ServicePorts, VipAddress, names};
 
-use crate::cidr;
+use super::mdns::Names;
 use crate::vip::inputs::{Inputs, Service};
 
 /// How many Services are listed, so that they fit into an object's annotations beside the ports.
 const MAX_SHARERS: usize = 256;
-/// How many addresses a name in multicast DNS has.
-const MAX_NAMED_ADDRESSES: usize = 8;
 
 /// Annotations by key; `None` is one that must not be there.
 pub(crate) type Annotations = BTreeMap<&'static str, Option<String>>;
@@ -34,38 +30,11 @@ pub(crate) fn wanted(inputs: &Inputs, services: &[&Service], is_shared: bool) ->
         .as_ref()
         .map(|value| if value == names::OPEN { names::OPEN } else { names::CLOSED });
     wanted.insert(names::ANNOTATION_OTHER_PORTS, other.map(str::to_owned));
-    wanted.insert(names::ANNOTATION_MDNS_NAMES, mdns_names(services));
     if let Some(networks) = &inputs.service_networks {
         let listed: Vec<String> = networks.iter().map(ToString::to_string).collect();
         wanted.insert(names::ANNOTATION_SERVICE_CIDRS, (!listed.is_empty()).then(|| listed.join(",")));
     }
     wanted
-}
-
-/// Each holder gets all addresses of a name. Holders that answered with different ones would be in conflict.
-fn mdns_names(services: &[&Service]) -> Option<String> {
-    let named = services.iter().take(MAX_SHARERS).filter_map(|service| {
-        let name = service.mdns_name.as_ref()?.as_ref().ok()?;
-        let addresses = service.requested.iter().filter_map(|text| cidr::address(text));
-        Some((name, addresses.take(MAX_NAMED_ADDRESSES).collect()))
-    });
-    let named: BTreeMap<&String, Vec<IpAddr>> = named.collect();
-    serde_json::to_string(&named).ok().filter(|_| !named.is_empty())
-}
-
-/// The Services of `inputs`. Those with a name in multicast DNS list the addresses that a decision has given them.
-pub(crate) fn with_pool_addresses<'a>(
-    inputs: &'a Inputs,
-    given: &BTreeMap<&str, &[IpAddr]>,
-) -> Vec<Cow<'a, Service>> {
-    let services = inputs.services.iter().map(|service| match given.get(service.uid.as_str()) {
-        Some(given) if service.unnamed.is_some() && service.mdns_name.is_some() => Cow::Owned(Service {
-            requested: given.iter().map(ToString::to_string).collect(),
-            ..service.clone()
-        }),
-        Some(_) | None => Cow::Borrowed(service),
-    });
-    services.collect()
 }
 
 /// The annotations that have to change on an existing VipAddress. `services` has the Services of `inputs` by UID, and
@@ -75,6 +44,7 @@ pub(crate) fn outdated(
     services: &BTreeMap<&str, &Service>,
     address: &VipAddress,
     sharers: Option<&[String]>,
+    mdns: &Names,
 ) -> Annotations {
     let is_ours = address.labels().get(names::LABEL_MANAGED_BY) == Some(&inputs.manager);
     let owner = address.owner_references().iter().find(|owner| owner.kind == "Service");
@@ -84,6 +54,9 @@ pub(crate) fn outdated(
     let uids = sharers.unwrap_or(std::slice::from_ref(&owner.uid));
     let users = Vec::from_iter(uids.iter().filter_map(|uid| services.get(uid.as_str()).copied()));
     let mut wanted = wanted(inputs, &users, sharers.is_some());
+    if !users.is_empty() {
+        wanted.insert(names::ANNOTATION_MDNS_NAMES, mdns.annotation(&address.spec.virtual_cidr));
+    }
     wanted.retain(|key, value| address.annotations().get(*key) != value.as_ref());
     wanted
 }
@@ -115,8 +88,9 @@ mod tests {
         let mut service = fixture::service("web", &[], &[]);
         service.ports = Some(ServicePorts::new([("TCP", 80)]));
         let mut inputs = Inputs { manager: "us".into(), ..Inputs::default() };
-        let changed =
-            |inputs: &Inputs, service: &Service| outdated(inputs, &[("u", service)].into(), &address, None);
+        let changed = |inputs: &Inputs, service: &Service| {
+            outdated(inputs, &[("u", service)].into(), &address, None, &Names::default())
+        };
         assert_eq!(changed(&inputs, &service), Annotations::new());
 
         service.ports = Some(ServicePorts::new([("UDP", 53), ("TCP", 80)]));

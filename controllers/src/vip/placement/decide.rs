@@ -15,6 +15,7 @@ use super::egress::{self, Exit};
 use super::grants::{Grants, Listed};
 use super::groups::{self, Group};
 use super::marks::{Ledger, Slot, Slots};
+use super::mdns::Names;
 use super::memory::Memory;
 use super::networks::Networks;
 use super::note::{Note, NoteKind, Subject};
@@ -46,6 +47,7 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
     let groups = Group::all(&grants);
     let listed = Vec::from_iter(services.into_iter().map(|service| (service, grants.of(service))));
     let allocations = memory.allocations.next(inputs, &in_use(&listed, &networks));
+    let (names, name_owners) = Names::decide(inputs, &listed, &networks, &memory.name_owners);
     let mut placements: Vec<ServicePlacement<'_>> = listed
         .into_iter()
         .map(|(service, listed)| ServicePlacement::new(service, endpoints::count(service), listed))
@@ -72,6 +74,9 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
     let lost_advertisers = successors::lost_advertisers(inputs, &successors);
 
     let mut services = report::services(inputs, &placements, &allocator);
+    for service in &mut services {
+        service.verdict.message += &names.remarks(&service.key, &service.uid);
+    }
     let mut config = inputs.config.as_ref().map(|input| report::config(input, &judged));
     if let Some(config) = &mut config {
         outside::report(inputs, placements.iter().map(|placement| placement.service), &mut services, config);
@@ -81,7 +86,7 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
         inputs.networks.iter().map(|input| report::network(input, &networks, inputs, &taken)).collect();
     let Allocator { mut next, wake, .. } = allocator;
     let (probes, wake) = (trials.probes(inputs), wake.into_iter().chain(trials.deadline()).min());
-    (next.given, next.trials, next.allocations) = (given, trials, allocations);
+    (next.given, next.trials, next.allocations, next.name_owners) = (given, trials, allocations, name_owners);
     let releases = release::decide(inputs, memory, &mut next);
     let changes = changes::compare(inputs, &placements, &releases.gone, memory, &mut next);
     let Changes { actions: changed, stay } = changes;
@@ -90,6 +95,11 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
     actions.extend(changed);
     actions.extend(freed(inputs));
     actions.extend(mappings(inputs, &placements, &stay, &next));
+    for action in &mut actions {
+        if let Action::Create { address, .. } = action {
+            names.annotate(address);
+        }
+    }
     let mut decision = Decision {
         actions,
         notes: releases.notes,
@@ -100,11 +110,11 @@ pub fn decide(inputs: &Inputs, memory: &Memory) -> Plan {
         memory: next,
     };
     decision.networks.sort_by(|a, b| a.name.cmp(&b.name));
-    notes(inputs, &placements, memory, &mut decision);
+    notes(inputs, &placements, &names, memory, &mut decision);
     let statuses = StatusChanges { successors, lost_advertisers, outages: outages(inputs, &stay) };
     let vips = placements.iter().flat_map(|placement| &placement.vips);
     let by_uid = vips.filter_map(|vip| Some((vip.grant?.object?.uid.clone(), vip.rule?)));
-    Plan { decision, rules: by_uid.collect(), statuses, sharers: groups::sharers(&placements), probes }
+    Plan { decision, rules: by_uid.collect(), statuses, sharers: groups::sharers(&placements), probes, names }
 }
 
 /// The addresses that Services have, with or without a node, by name of each VipNetwork in force.
@@ -257,7 +267,13 @@ fn mappings(
 
 /// Adds an Event for each problem whose reason is new. A problem that several nodes report is one Event, when the first
 /// node reports it; the condition names all of them.
-fn notes(inputs: &Inputs, placements: &[ServicePlacement<'_>], memory: &Memory, decision: &mut Decision) {
+fn notes(
+    inputs: &Inputs,
+    placements: &[ServicePlacement<'_>],
+    names: &Names,
+    memory: &Memory,
+    decision: &mut Decision,
+) {
     let mut found: Vec<(String, String, Note)> = Vec::new();
     for placement in placements {
         let due = later(placement.service.created, SLICE_TIMEOUT);
@@ -292,6 +308,7 @@ fn notes(inputs: &Inputs, placements: &[ServicePlacement<'_>], memory: &Memory, 
             (previous.to_string(), message.clone(), Note { subject, kind: NoteKind::VipConflict, message })
         }));
     }
+    found.extend(names.notes().map(|note| (note.message.clone(), String::new(), note)));
     for network in decision.networks.iter().filter(|network| network.ready.reason != DETECTING) {
         let (kind, verdict, word) = match (network.ready.good, network.degraded.good) {
             (false, _) => (NoteKind::NetworkDisabled, &network.ready, &network.ready.message),

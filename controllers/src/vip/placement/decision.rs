@@ -6,6 +6,7 @@ use std::fmt;
 use jiff::Timestamp;
 use litek8s_crds::{PoolProbe, VipAddress, VipEndpoint, VipSuccessor, WantedMove};
 
+use super::mdns::Names;
 use super::memory::Memory;
 use super::note::Note;
 use super::report::{ConfigReport, NetworkReport, ServiceReport};
@@ -25,6 +26,7 @@ pub struct Plan {
     pub(crate) sharers: BTreeMap<String, Vec<String>>,
     /// The addresses that nodes have to probe, by name of the VipNetwork.
     pub(crate) probes: BTreeMap<String, PoolProbe>,
+    pub(crate) names: Names,
 }
 
 /// The changes of VipAddresses' statuses for which no VIP waits, by UID of the VipAddress.

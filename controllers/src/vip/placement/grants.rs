@@ -252,9 +252,7 @@ pub(crate) fn eligible<'a>(
 
 /// Whether a Service may have VIPs of a network, by the labels of its namespace.
 pub(crate) fn admits(inputs: &Inputs, network: &Network, service: &Service) -> bool {
-    network.spec.namespace_selector.as_ref().is_none_or(|selector| {
-        inputs.namespaces.get(&service.key.namespace).is_some_and(|labels| selector.matches(labels))
-    })
+    inputs.admits(network, &service.key.namespace)
 }
 
 /// The VipAddress that represents each address of a Service: managed by this controller, not being deleted, and of

@@ -72,6 +72,8 @@ pub struct Memory {
     pub(crate) trials: Trials,
     /// Which Service has or last had each address. The VipNetworks' statuses have a copy.
     pub(crate) allocations: Allocations,
+    /// Who has each `.local` name.
+    pub(crate) name_owners: BTreeMap<String, Subject>,
     /// The last Event message about an object, or about an address it lists; it is not repeated.
     pub(crate) reported: BTreeMap<(Subject, String), String>,
 }

@@ -7,6 +7,10 @@
 //! - `VipReleaseUnanswered`: A VIP moved although its previous node did not confirm the release.
 //! - `VipConflict`: A VIP's address is in use elsewhere, for example by another Service or a node.
 //!
+//! # Reasons: Events of Ingresses
+//!
+//! - `MdnsNameRefused`: A `.local` host gets no name, for example because another object has that name.
+//!
 //! # Reasons: VipConfig
 //!
 //! - `ConfigRefused`, `ConfigDegraded`: Events for a VipConfig that is refused, or has a problem.
@@ -31,6 +35,15 @@ pub enum Subject {
     Config(String),
     /// A Service and its UID.
     Service(VipService, String),
+    /// An Ingress.
+    Ingress {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+        /// Its UID.
+        uid: String,
+    },
     /// A VipNetwork, by name and UID.
     Network(String, String),
     /// A VipGateway, by name and UID.
@@ -50,6 +63,8 @@ pub enum NoteKind {
     VipReleaseUnanswered,
     /// The address of a VIP is in use elsewhere, for example by another Service or a node.
     VipConflict,
+    /// A `.local` host of an Ingress gets no name.
+    MdnsNameRefused,
     /// The VipConfig is not accepted.
     ConfigRefused,
     /// The VipConfig is in force, but with a lower limit than it asks for.
@@ -77,6 +92,7 @@ impl NoteKind {
             Self::VipUnplaced => "VipUnplaced",
             Self::VipReleaseUnanswered => "VipReleaseUnanswered",
             Self::VipConflict => "VipConflict",
+            Self::MdnsNameRefused => "MdnsNameRefused",
             Self::ConfigRefused => "ConfigRefused",
             Self::ConfigDegraded => "ConfigDegraded",
             Self::NetworkDisabled => "NetworkDisabled",
@@ -95,6 +111,7 @@ impl NoteKind {
             Self::VipUnplaced
             | Self::VipReleaseUnanswered
             | Self::VipConflict
+            | Self::MdnsNameRefused
             | Self::ConfigRefused
             | Self::ConfigDegraded
             | Self::NetworkDisabled

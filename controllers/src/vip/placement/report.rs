@@ -396,9 +396,6 @@ fn service(
     if let Some(mistake) = annotations::mistake(placement.service) {
         verdict.message += &format!("; {mistake}");
     }
-    if let Some(Err(remark)) = &placement.service.mdns_name {
-        verdict.message += &format!("; {remark}");
-    }
     let addresses = all.iter().map(|&(of, vip)| AddressReport {
         text: vip.text.clone(),
         node: vip.node().map(str::to_owned),

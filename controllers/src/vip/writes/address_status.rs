@@ -52,15 +52,15 @@ impl StatusWriter {
         if changes == StatusChanges::default() {
             return (0, None);
         }
-        let (mut uids, mut writes) = (Vec::new(), Vec::new());
+        let (mut uids, mut writes, mut has_rest) = (Vec::new(), Vec::new(), false);
         for address in addresses {
-            let uid = address.uid().unwrap_or_default();
-            if writes.len() < MAX_WRITES
-                && !self.written.contains_key(&uid)
-                && let Some(status) = status(&changes, &uid, address, now)
-            {
+            let uid = address.metadata.uid.as_deref().unwrap_or_default();
+            let Some(status) = status(&changes, uid, address, now) else { continue };
+            if writes.len() < MAX_WRITES && !self.written.contains_key(uid) {
                 writes.push(self.patch(address, status));
-                uids.push(uid);
+                uids.push(uid.to_owned());
+            } else {
+                has_rest = true;
             }
         }
         let results = join_all(writes).await;
@@ -92,7 +92,7 @@ impl StatusWriter {
                  server: apply crds/manifests"
             );
         }
-        (failed, Some(WRITE_INTERVAL))
+        (failed, (has_rest || failed > 0).then_some(WRITE_INTERVAL))
     }
 
     /// Patches the cached version only, so that a newer report of the agent is never overwritten.

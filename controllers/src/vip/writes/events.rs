@@ -20,6 +20,9 @@ impl Note {
         let (config, ours) = (names::CONFIG_NAME.to_owned(), format!("{}/v1", names::GROUP));
         let (version, kind, namespace, name, uid) = match &self.subject {
             Subject::Service(key, uid) => ("v1".to_owned(), "Service", Some(&key.namespace), &key.name, uid),
+            Subject::Ingress { namespace, name, uid } => {
+                ("networking.k8s.io/v1".to_owned(), "Ingress", Some(namespace), name, uid)
+            }
             Subject::Config(uid) => (ours, "VipConfig", None, &config, uid),
             Subject::Network(name, uid) => (ours, "VipNetwork", None, name, uid),
             Subject::Gateway(name, uid) => (ours, "VipGateway", None, name, uid),

@@ -28,6 +28,7 @@ use crate::vip::inputs::{Freed, Inputs, Objects};
 use crate::vip::placement::annotations::{self, Annotations};
 use crate::vip::placement::changes::Occupied;
 use crate::vip::placement::decision::{Action, Decision};
+use crate::vip::placement::mdns::Names;
 use crate::vip::placement::note::{self, Note};
 
 /// How many requests are in flight at once: a third of the mutating requests that kube-apiserver handles at a time by
@@ -67,6 +68,7 @@ pub(crate) struct Round<'a> {
     sharers: &'a BTreeMap<String, Vec<String>>,
     /// The addresses that nodes have to probe, by name of the VipNetwork.
     probes: &'a BTreeMap<String, PoolProbe>,
+    names: &'a Names,
     /// The UIDs of the other VipAddresses that are annotated as shared.
     unshared: BTreeSet<&'a str>,
 }
@@ -76,13 +78,14 @@ impl<'a> Round<'a> {
         inputs: &'a Inputs,
         sharers: &'a BTreeMap<String, Vec<String>>,
         probes: &'a BTreeMap<String, PoolProbe>,
+        names: &'a Names,
         objects: &'a Objects,
         caches: &'a Caches,
     ) -> Self {
         let annotated = inputs.addresses.iter().filter(|address| address.shared_epoch.is_some());
         let unshared =
             annotated.map(|address| address.uid.as_str()).filter(|uid| !sharers.contains_key(*uid));
-        Self { inputs, objects, caches, sharers, probes, unshared: unshared.collect() }
+        Self { inputs, objects, caches, sharers, probes, names, unshared: unshared.collect() }
     }
 }
 
@@ -373,12 +376,13 @@ impl Executor {
             let restored = finalizer::restore(this.client.clone(), &this.manager, address);
             writes.push((what, restored.map(|result| result.map(|()| None)).boxed()));
         }
-        let given = decision.services.iter().map(|report| (report.uid.as_str(), report.placed.as_slice()));
-        let services = annotations::with_pool_addresses(round.inputs, &given.collect());
-        let by_uid = BTreeMap::from_iter(services.iter().map(|one| (one.uid.as_str(), &**one)));
+        let by_uid = BTreeMap::from_iter(round.inputs.services.iter().map(|one| (one.uid.as_str(), one)));
         writes.extend(objects.addresses.iter().filter_map(|address| {
             let sharers = round.sharers.get(address.metadata.uid.as_ref()?).map(Vec::as_slice);
-            this.annotate(address, &annotations::outdated(round.inputs, &by_uid, address, sharers))
+            this.annotate(
+                address,
+                &annotations::outdated(round.inputs, &by_uid, address, sharers, round.names),
+            )
         }));
         let wanted: BTreeSet<String> = writes.iter().map(|(what, _)| what.clone()).collect();
         let started = Instant::now();

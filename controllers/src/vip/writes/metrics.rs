@@ -137,6 +137,7 @@ impl VipMetrics {
             NoteKind::VipReleaseUnanswered => self.unanswered.inc(),
             NoteKind::VipUnplaced
             | NoteKind::VipConflict
+            | NoteKind::MdnsNameRefused
             | NoteKind::ConfigRefused
             | NoteKind::ConfigDegraded
             | NoteKind::NetworkDisabled
