@@ -85,7 +85,7 @@ impl NodeAddresses {
 
     /// Looks at the addresses after each change of the kernel, until that fails.
     async fn watch(&self) -> anyhow::Result<()> {
-        let mut monitor = Monitor::open(&Netns::current()?)?;
+        let mut monitor = Monitor::without_vips(&Netns::current()?)?;
         let mut missing = Vec::new();
         loop {
             let all = self.kernel.list().await?;

@@ -105,7 +105,7 @@ impl Vips {
         let Context { options, client, .. } = context;
         let metrics = AgentMetrics::new(&context.metrics);
         let dataplane = Dataplane::open(&options.state_dir, metrics.drift.clone())?;
-        let (kernel, monitor) = (&dataplane.kernel, dataplane.kernel.monitor()?);
+        let (kernel, monitor) = (&dataplane.kernel, dataplane.monitor()?);
         let mut file = StateFile::new(&options.state_dir)
             .expiring_after(context.components.saved_state_expiry)
             .reporting_to(client.diagnostics().slot());

@@ -132,7 +132,7 @@ async fn sync(role: &Role, addresses: &[IpAddr], monitor: &mut Option<Monitor>) 
     match role {
         Role::Answers(link) if !addresses.is_empty() => {
             if monitor.is_none() {
-                *monitor = Some(Monitor::open(&Netns::current()?)?);
+                *monitor = Some(Monitor::without_vips(&Netns::current()?)?);
             }
             let in_use = HostNetwork::addresses_in_use(&Netns::current()?).await?;
             let (taken, free): (Vec<IpAddr>, Vec<IpAddr>) =
@@ -153,13 +153,15 @@ async fn sync(role: &Role, addresses: &[IpAddr], monitor: &mut Option<Monitor>) 
     Ok(())
 }
 
-/// Completes when a link, a route or a rule has changed. Never does without a monitor.
+/// Completes when a link, an address, a route or a rule has changed. Never does without a monitor.
 async fn disturbed(monitor: &mut Option<Monitor>) {
     let Some(open) = monitor else { return std::future::pending().await };
     loop {
         match open.next().await {
-            Some(Notice::Link | Notice::ForeignRoute | Notice::Rule | Notice::Lost) => break,
-            Some(Notice::Address | Notice::Route | Notice::Nft) => {}
+            Some(Notice::Link | Notice::Address | Notice::ForeignRoute | Notice::Rule | Notice::Lost) => {
+                break;
+            }
+            Some(Notice::Route | Notice::Nft) => {}
             None => {
                 *monitor = None;
                 return sleep(DEBOUNCE).await;

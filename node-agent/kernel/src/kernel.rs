@@ -14,8 +14,8 @@ use crate::announce::Announcer;
 use crate::error::tolerate;
 use crate::links::{list_links, promote_secondaries};
 use crate::master::{Master, master_of};
-use crate::monitor::Monitor;
-use crate::policy_routing::src_valid_mark;
+use crate::monitor::{Ignored, Monitor};
+use crate::policy_routing::{PolicyRouting, src_valid_mark};
 use crate::routing::{address_message, on_link, route_message, rule_message};
 use crate::rtnl::Rtnl;
 use crate::uplinks::{self, Uplinks};
@@ -31,13 +31,16 @@ pub struct Kernel {
     rtnl: Arc<Rtnl>,
     wireguard: Wireguard,
     netfilter: Arc<Mutex<Netfilter>>,
+    /// The netlink address of the table's writer.
+    netfilter_port: u32,
     announcer: Announcer,
 }
 
-/// The writer of the VIPs' nftables table, and the table as it was last read or written.
+/// The writer of the VIPs' nftables table, and the table as it was last read.
 struct Netfilter {
     writer: TableWriter,
-    table: Option<Table>,
+    /// `None` after a write: only a read tells whether a later notification has changed anything.
+    table: Option<Option<Table>>,
 }
 
 /// The result of applying a list of ops.
@@ -61,9 +64,9 @@ impl Kernel {
         let wireguard = Wireguard::open(&netns)?;
         let writer = TableWriter::open(&netns, TABLE)?;
         let announcer = Announcer::open(&netns, rtnl.clone())?;
-        let netfilter = Netfilter { writer, table: None };
+        let (netfilter_port, netfilter) = (writer.port(), Netfilter { writer, table: Some(None) });
         let (netns, netfilter) = (Arc::new(netns), Arc::new(Mutex::new(netfilter)));
-        Ok(Self { netns, rtnl, wireguard, netfilter, announcer })
+        Ok(Self { netns, rtnl, wireguard, netfilter, netfilter_port, announcer })
     }
 
     /// Reads all state that a plan is compared with.
@@ -72,12 +75,8 @@ impl Kernel {
     /// When any part cannot be read completely: an unread part must not look like an empty one.
     pub async fn observe(&self) -> Result<Observed, KernelError> {
         let mut observed = observe::observe(&self.netns, &self.rtnl, &self.wireguard).await?;
-        observed.nft = self
-            .netfilter(|netfilter| {
-                netfilter.table = netfilter.writer.read()?;
-                Ok(netfilter.table.clone())
-            })
-            .await?;
+        observed.nft =
+            self.netfilter(|netfilter| Ok(netfilter.table.insert(netfilter.writer.read()?).clone())).await?;
         Ok(observed)
     }
 
@@ -150,8 +149,8 @@ impl Kernel {
         Ok(host_addresses::demotions(&host_addresses::list(&self.rtnl).await?))
     }
 
-    /// Turns on `src_valid_mark` for the `wanted` links, and off for the others where we had turned it on. Records the
-    /// former in `observed`.
+    /// Turns on `src_valid_mark` for the `wanted` links, and off for the others where we had turned it on. Records both
+    /// in `observed`.
     ///
     /// # Errors
     /// The first change that the kernel refuses.
@@ -163,12 +162,13 @@ impl Kernel {
         src_valid_mark::sync(&self.rtnl, wanted, &mut observed.interfaces).await
     }
 
-    /// Subscribes to kernel notifications about changes.
+    /// Subscribes to the kernel's notifications about all changes but those made through this value and `routings`.
     ///
     /// # Errors
     /// When the sockets cannot be opened.
-    pub fn monitor(&self) -> Result<Monitor, KernelError> {
-        Monitor::open(&self.netns)
+    pub fn monitor(&self, routings: &[&PolicyRouting]) -> Result<Monitor, KernelError> {
+        let rtnetlink = routings.iter().map(|routing| routing.port()).chain([self.rtnl.port]).collect();
+        Monitor::ignoring(&self.netns, Ignored::Own { rtnetlink, netfilter: self.netfilter_port })
     }
 
     /// Opens a prober, which asks the neighbours who holds an address and hears their claims.
@@ -355,18 +355,19 @@ impl Kernel {
         }
     }
 
-    /// Commits the changes if our table is still as it was last read.
+    /// Commits the changes unless another program has changed our table since it was last read.
     async fn commit(&self, changes: &[Change]) -> Result<(), KernelError> {
         let changes = changes.to_vec();
         self.netfilter(move |netfilter| {
-            if netfilter.writer.is_outdated() && netfilter.writer.read()? != netfilter.table {
+            if netfilter.writer.is_outdated() && Some(netfilter.writer.read()?) != netfilter.table {
+                netfilter.table = None;
                 return Err(KernelError::Changed);
             }
             match netfilter.writer.apply(&changes) {
                 Err(_) if netfilter.writer.is_outdated() => return Err(KernelError::Changed),
                 applied => applied?,
             }
-            netfilter.table = netfilter.writer.read()?;
+            netfilter.table = None;
             Ok(())
         })
         .await

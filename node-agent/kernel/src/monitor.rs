@@ -3,6 +3,8 @@
 //! A notice says where to look, and its contents are never used as state. After [`Notice::Lost`] anything may have
 //! changed.
 
+mod ignored;
+
 use std::io;
 
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
@@ -15,6 +17,7 @@ use crate::nft::{NFTABLES_GROUP, concerns};
 use crate::routing::{API_VIP_METRIC, COEXISTENCE_PROTOCOL};
 use crate::wire::{Attributes, Received, messages};
 use crate::{KernelError, Netns};
+pub(crate) use ignored::Ignored;
 use litek8s_plan::PROTOCOL;
 use litek8s_plan::nft::TABLE;
 
@@ -56,13 +59,30 @@ impl Monitor {
     /// # Errors
     /// When the sockets cannot be opened.
     pub fn open(namespace: &Netns) -> Result<Self, KernelError> {
+        Self::ignoring(namespace, Ignored::Nothing)
+    }
+
+    /// As [`open`](Self::open), for a component that does not depend on VIPs and gateways.
+    ///
+    /// # Errors
+    /// When the sockets cannot be opened.
+    pub fn without_vips(namespace: &Netns) -> Result<Self, KernelError> {
+        Self::ignoring(namespace, Ignored::Vips)
+    }
+
+    pub(crate) fn ignoring(namespace: &Netns, ignored: Ignored) -> Result<Self, KernelError> {
         let (sender, notices) = mpsc::channel(256);
         let route = subscribe(namespace, libc::NETLINK_ROUTE, ROUTE_GROUPS)?;
         SockRef::from(route.socket_ref()).attach_filter(&pod_link_filter()).map_err(KernelError::Socket)?;
         let netfilter = subscribe(namespace, libc::NETLINK_NETFILTER, NFTABLES_GROUP)?;
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch(route, sender.clone(), route_notice));
-        tasks.spawn(watch(netfilter, sender, |message| concerns(message, TABLE).then_some(Notice::Nft)));
+        tasks.spawn(watch(route, sender.clone(), {
+            let ignored = ignored.clone();
+            move |message| route_notice(message).filter(|_| !ignored.has_rtnetlink(message))
+        }));
+        tasks.spawn(watch(netfilter, sender, move |message| {
+            (!ignored.has_netfilter(message) && concerns(message, TABLE)).then_some(Notice::Nft)
+        }));
         Ok(Self { notices, tasks })
     }
 
@@ -104,7 +124,7 @@ fn subscribe(namespace: &Netns, protocol: i32, groups: u32) -> Result<TokioSocke
 async fn watch(
     socket: TokioSocket,
     notices: mpsc::Sender<Notice>,
-    read: fn(&Received<'_>) -> Option<Notice>,
+    read: impl Fn(&Received<'_>) -> Option<Notice>,
 ) {
     loop {
         let received = socket.recv_from_full().await;

@@ -107,6 +107,33 @@ impl PolicyRouting {
         result
     }
 
+    /// As [`sync`](Self::sync) if the kernel has `before`, but without reading it. Returns whether that has succeeded: it
+    /// can only add routes that throw.
+    pub async fn extend(&self, before: &Routing, desired: &Routing) -> bool {
+        let (kept, new): (Vec<_>, Vec<_>) =
+            desired.routes.iter().partition(|(key, _)| before.routes.contains_key(key));
+        let is_extension = (&before.vxlan, &before.rules) == (&desired.vxlan, &desired.rules)
+            && kept.into_iter().eq(&before.routes)
+            && new.iter().all(|(_, route)| **route == PolicyRoute::Throw);
+        if !is_extension {
+            return false;
+        }
+        for (key, route) in new {
+            let Ok(message) = messages::route(key, route, self.protocol, self.link, &Names::new()) else {
+                return false;
+            };
+            if self.rtnl.change(Message::NewRoute(message), CREATE, String::new).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The netlink address from which the changes come.
+    pub(crate) fn port(&self) -> u32 {
+        self.rtnl.port
+    }
+
     /// The node's next hop to each address, or why there is none. A default route does not count.
     ///
     /// # Errors

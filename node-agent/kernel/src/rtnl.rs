@@ -11,6 +11,7 @@
 use std::io;
 
 use futures::StreamExt;
+use netlink_sys::AsyncSocket;
 use rtnetlink::packet_core::{
     NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
@@ -30,6 +31,8 @@ pub(crate) struct Rtnl {
     /// `rtnetlink::Handle` would hide the end of an interrupted dump, before which the kernel refuses the next one.
     handle: ConnectionHandle<RouteNetlinkMessage>,
     driver: JoinHandle<()>,
+    /// The socket's netlink address, by which notifications name the sender of a request.
+    pub(crate) port: u32,
     /// The kernel serves one dump at a time on a socket, and refuses a second one with `EBUSY`.
     listing: tokio::sync::Mutex<()>,
 }
@@ -50,6 +53,8 @@ impl Rtnl {
             rtnetlink::proto::new_connection(libc::NETLINK_ROUTE)
         })?;
         let (mut connection, handle, _unsolicited) = opened.map_err(failure)?;
+        let port =
+            connection.socket_ref().socket_ref().bind_auto().map_err(KernelError::Socket)?.port_number();
         connection.set_netlink_strict_chk(true).map_err(KernelError::Socket)?;
         // Needed to see the end of a dump, which says whether the dump was interrupted.
         connection.set_forward_done(true);
@@ -58,7 +63,7 @@ impl Rtnl {
                 tracing::warn!(%error, "an rtnetlink connection failed");
             }
         });
-        Ok(Self { handle, driver, listing: tokio::sync::Mutex::default() })
+        Ok(Self { handle, driver, port, listing: tokio::sync::Mutex::default() })
     }
 
     fn send(

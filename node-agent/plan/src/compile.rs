@@ -50,8 +50,11 @@ impl Plan {
         let mut order: Vec<&Vip> = facts.vips.iter().collect();
         order.sort_by(|a, b| (a.mark, &a.name).cmp(&(b.mark, &b.name)));
         let mut accepted: Vec<Accepted<'_>> = Vec::new();
+        let mut owners: BTreeMap<Unique, usize> = BTreeMap::new();
         for vip in order {
-            let problems = problem::problems(facts, vip, accepted.iter().map(|other| other.vip));
+            let rivals: BTreeSet<usize> =
+                Unique::of(vip).iter().filter_map(|value| owners.get(value).copied()).collect();
+            let problems = problem::problems(facts, vip, rivals.into_iter().map(|rival| accepted[rival].vip));
             let refused = problems.iter().any(Problem::refuses);
             if !problems.is_empty() {
                 plan.problems.insert(vip.name.clone(), problems);
@@ -64,6 +67,7 @@ impl Plan {
                 plan.warnings.insert(vip.name.clone(), networks.warnings.clone());
             }
             place(&mut plan.desired, facts, vip, &networks);
+            owners.extend(Unique::of(vip).map(|value| (value, accepted.len())));
             accepted.push(Accepted { vip, networks });
         }
         let destinations = gateway::place(&mut plan, facts, filters, &accepted);
@@ -98,6 +102,26 @@ impl Plan {
 pub(crate) struct Accepted<'a> {
     pub(crate) vip: &'a Vip,
     pub(crate) networks: VipNetworks,
+}
+
+/// A value that no two VIPs of a node may share.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Unique {
+    Address(IpAddr),
+    Mark(u32),
+    Table(u32),
+    Priority(u32),
+}
+
+impl Unique {
+    fn of(vip: &Vip) -> [Self; 4] {
+        [
+            Self::Address(vip.address()),
+            Self::Mark(vip.mark),
+            Self::Table(vip.table),
+            Self::Priority(vip.priority),
+        ]
+    }
 }
 
 /// Compiles the plan for these facts, without filters.

@@ -1,7 +1,11 @@
 //! Observes the kernel and applies a [`NodePlan`] to it. It decides nothing about VIPs: what the kernel refuses is
 //! returned as a [`Failure`], and the caller compiles another plan.
+//!
+//! Reading the kernel is the largest part of a pass on a node with many VIPs. So a pass starts from what the last one has
+//! left, until [`Dataplane::invalidate`] says that another program may have changed something.
 
 mod forgetting;
+mod known;
 mod next_hops;
 mod writers;
 
@@ -10,7 +14,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use litek8s_kernel::{Kernel, KernelError, Netns};
+use litek8s_kernel::{Kernel, KernelError, Monitor, Netns};
 use litek8s_plan::{Desired, Flow, Observed, Op, Tunnel, diff, left, parting, recheck};
 use prometheus_client::metrics::counter::Counter;
 
@@ -51,6 +55,13 @@ pub(crate) struct Dataplane {
     ledger: Ledger,
     /// The state that the last pass established; `None` if it failed.
     applied: Option<Desired>,
+    /// The kernel's state after the last pass, if it is known without reading it.
+    known: Option<Observed>,
+    /// Whether the current plan was compiled from `known`, and whether it wants what was `applied`.
+    uses_known: bool,
+    is_settled: bool,
+    /// Whether an optional op of this pass has failed.
+    has_warnings: bool,
     /// The optional parts whose last write failed, each with the error.
     failures: BTreeMap<Part, String>,
     /// The VIPs that the kernel's port filter is known to close, and the number of its failed writes in a row.
@@ -75,6 +86,10 @@ impl Dataplane {
             repairs: 0,
             ledger: Ledger::open(state_dir),
             applied: None,
+            known: None,
+            uses_known: false,
+            is_settled: false,
+            has_warnings: false,
             failures: BTreeMap::new(),
             closed: BTreeSet::new(),
             port_failures: 0,
@@ -85,11 +100,26 @@ impl Dataplane {
         })
     }
 
+    /// Subscribes to the changes that other programs make.
+    pub(crate) fn monitor(&self) -> Result<Monitor, KernelError> {
+        self.kernel.monitor(&[self.writers.coexistence_routing()])
+    }
+
+    /// Makes the next pass read the kernel.
+    pub(crate) fn invalidate(&mut self) {
+        self.known = None;
+    }
+
+    /// Whether this pass has read the kernel.
+    pub(crate) fn has_read_kernel(&self) -> bool {
+        !self.uses_known
+    }
+
     /// Begins a pass. If the node's own address was replaced, this puts the VIPs behind the new one, and the pass
     /// restores the routes that are lost on the way.
     pub(crate) async fn begin_pass(&mut self, has_vips: bool) {
         self.restarts = 0;
-        if !has_vips {
+        if !has_vips || self.known.is_some() {
             return;
         }
         let ops = self.kernel.demotions().await.unwrap_or_else(|error| {
@@ -110,7 +140,12 @@ impl Dataplane {
         self.applied = None;
     }
 
-    pub(crate) async fn observe(&self) -> anyhow::Result<Observed> {
+    pub(crate) async fn observe(&mut self) -> anyhow::Result<Observed> {
+        self.uses_known = self.known.is_some();
+        if let Some(known) = self.known.take() {
+            return Ok(known);
+        }
+        self.writers.invalidate();
         let mut observed = self.kernel.observe().await.context("read the kernel")?;
         self.ledger.sort_out(&mut observed);
         Ok(observed)
@@ -134,7 +169,15 @@ impl Dataplane {
         if observed.interfaces != plan.facts.interfaces && self.may_restart() {
             return Err(Failure::Outdated);
         }
+        self.is_settled = self.uses_known && self.applied.as_ref() == Some(&plan.vips.desired);
+        if self.is_settled {
+            return Ok(Vec::new());
+        }
         let ops = diff(&plan.vips.desired, observed);
+        if self.uses_known && ops.iter().any(|op| matches!(op, Op::RenewAddress(..))) {
+            // The address may have expired, and renewing it would add it again without a probe.
+            return Err(Failure::Outdated);
+        }
         if self.replace_older(plan, observed, &ops).await {
             return Err(Failure::Outdated);
         }
@@ -160,6 +203,9 @@ impl Dataplane {
         observed: &Observed,
         ops: &mut Vec<Op>,
     ) -> Result<Vec<Op>, Failure> {
+        if self.is_settled {
+            return Ok(Vec::new());
+        }
         self.log(ops, &plan.vips.desired);
         let last = ops.iter().rposition(|op| !matches!(op, Op::Forget(_))).map_or(0, |last| last + 1);
         let mut postponed = ops.split_off(last);
@@ -170,6 +216,7 @@ impl Dataplane {
         ));
         let applied = self.kernel.apply(ops).await;
         log_warnings(&applied.warnings);
+        self.has_warnings = !applied.warnings.is_empty();
         let Some((op, error)) = applied.failed else {
             self.record_success(plan, observed, &applied.warnings);
             return Ok(postponed);
@@ -180,7 +227,10 @@ impl Dataplane {
         if marked.is_some_and(|marked| !ops[..=marked].contains(&op)) {
             self.forget(&postponed, &plan.draining);
         }
-        if (matches!(error, KernelError::Changed) && self.may_restart()) || were_hops_cached {
+        if (matches!(error, KernelError::Changed) && self.may_restart())
+            || were_hops_cached
+            || self.uses_known
+        {
             return Err(Failure::Outdated);
         }
         Err(match Refusal::of_op(&op, error_text(&error), plan) {
@@ -197,6 +247,21 @@ impl Dataplane {
         if !std::mem::replace(&mut self.has_rechecked, true) {
             self.forget(&recheck(&plan.vips.desired), &BTreeSet::new());
         }
+    }
+
+    /// Keeps the state that a successful pass has left, unless that pass has done more than to add to it. Returns whether
+    /// another pass has to look at the result. That of a move has to, because a handover depends on both states.
+    pub(crate) fn remember(
+        &mut self,
+        plan: &NodePlan,
+        observed: Observed,
+        ops: &[Op],
+        is_moving: bool,
+    ) -> bool {
+        let has_written = ops.iter().any(known::needs_check);
+        let is_plain = !self.has_warnings && self.repairs == 0 && !(is_moving && has_written);
+        self.known = is_plain.then(|| known::after(observed, &plan.vips.desired, ops)).flatten();
+        has_written && self.known.is_none()
     }
 
     /// Extends the addresses' lifetimes, so that they last until the next agent runs.

@@ -202,9 +202,14 @@ impl Index {
         self.addresses.iter().any(|addresses| addresses.contains_key(key))
     }
 
+    /// This node's VipAddress with that key.
+    pub(crate) fn own_address(&self, key: &str) -> Option<&VipAddress> {
+        self.addresses.as_ref()?.get(key)
+    }
+
     /// The UID of this node's VipAddress with that key.
     pub(crate) fn uid(&self, key: &str) -> Option<&str> {
-        self.addresses.as_ref()?.get(key)?.metadata.uid.as_deref()
+        self.own_address(key)?.metadata.uid.as_deref()
     }
 
     /// The VipAddresses that wait for this node to release them, by `namespace/name`.
@@ -212,11 +217,20 @@ impl Index {
         self.leaving.iter()
     }
 
-    pub(crate) fn network(&mut self, change: Change<VipNetwork>) {
+    /// Returns whether the change concerns this node. Most do not: the status counts and lists the VIPs of all nodes.
+    pub(crate) fn network(&mut self, change: Change<VipNetwork>) -> bool {
+        let probes = |one: &VipNetwork| {
+            one.status.as_ref()?.probe.clone().filter(|probe| probe.node_name == self.node)
+        };
+        let is_same = matches!(&change, Change::Apply(new) if {
+            let old = self.observed_networks.as_ref().and_then(|all| all.get(&new.name_any()));
+            old.is_some_and(|old| (&old.spec, old.detected(), probes(old)) == (&new.spec, new.detected(), probes(new)))
+        });
         keep(&mut self.observed_networks, change);
         let all = self.observed_networks.iter().flatten();
         self.networks =
             Some(all.map(|(name, one)| (name.clone(), vips::network_on(one, &self.node))).collect());
+        !is_same
     }
 
     /// The VipNetworks that select this node and leave it to find their link.

@@ -150,6 +150,7 @@ impl Owner {
                 }
                 _ = full.tick() => {
                     self.dataplane.next_hops.invalidate();
+                    self.dataplane.invalidate();
                     Some(Duration::ZERO)
                 }
                 table = self.dataplane.writers.changed() => {
@@ -206,6 +207,10 @@ impl Owner {
     /// Gives an event to the state, and returns how long to wait for further ones before the next pass.
     fn receive(&mut self, event: Event) -> Duration {
         self.state.api.last_contact = self.client.diagnostics().server_contact().map(Instant::from_std);
+        if matches!(event, Event::Gateway(_) | Event::Route(_)) {
+            // The routes to a pod go with its link, of which no notice tells.
+            self.dataplane.invalidate();
+        }
         let ends_round = matches!(event, Event::Round(_));
         let delay = self.state.update(event, Instant::now());
         if ends_round {
@@ -234,6 +239,7 @@ impl Owner {
 
     fn settle_kernel(&mut self, notice: Notice) -> Duration {
         tracing::trace!(?notice, "the kernel changed");
+        self.dataplane.invalidate();
         if notice != Notice::Nft {
             self.dataplane.next_hops.invalidate();
         }
@@ -242,7 +248,7 @@ impl Owner {
 
     /// Subscribes to the kernel's notifications again after they have ended.
     async fn reopen(&mut self, monitor: &mut Monitor) -> Option<Duration> {
-        match self.dataplane.kernel.monitor() {
+        match self.dataplane.monitor() {
             Ok(opened) => {
                 *monitor = opened;
                 Some(self.settle_kernel(Notice::Lost))
@@ -262,6 +268,7 @@ impl Owner {
         if was_suspended {
             tracing::warn!("agent was suspended; expired VIPs are restored only after a relist or probes");
             self.state.suspended();
+            self.dataplane.invalidate();
             self.client.reconnect();
         }
         was_suspended
@@ -273,13 +280,15 @@ impl Owner {
         let result = self.pass().instrument(tracing::debug_span!("vip_pass")).await;
         self.metrics.passes.inc();
         self.metrics.seconds.observe(started.elapsed().as_secs_f64());
-        let Err(error) = result else {
-            *failures = 0;
-            let survey = self.survey.deadline.filter(|time| *time > started);
-            return [self.state.deadline(started), self.bgp.sessions.deadline(), survey]
-                .into_iter()
-                .flatten()
-                .min();
+        let error = match result {
+            Ok(needs_check) => {
+                *failures = 0;
+                let survey = self.survey.deadline.filter(|time| *time > started);
+                let check = needs_check.then(|| Instant::now() + SETTLE_KERNEL.delay(self.dataplane.repairs));
+                let deadlines = [self.state.deadline(started), self.bgp.sessions.deadline(), survey, check];
+                return deadlines.into_iter().flatten().min();
+            }
+            Err(error) => error,
         };
         self.metrics.failures.inc();
         self.dataplane.abandon_pass();

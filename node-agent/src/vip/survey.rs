@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use litek8s_crds::attachment::{AttachmentReport, AttachmentReports, RouterState};
 use litek8s_crds::detection::is_link_local;
 use litek8s_crds::{Finding, VipAddressSpec, VipNetworkSpec};
-use litek8s_kernel::{Kernel, Master};
+use litek8s_kernel::{Kernel, Master, Uplinks};
 use litek8s_plan::{Interface, Observed};
 use tokio::time::Instant;
 
@@ -39,6 +39,8 @@ pub(crate) struct Survey {
     pub(super) undecided: BTreeMap<String, Finding>,
     /// The detected links, each with the time at which it was found.
     links: BTreeMap<String, (Link, Instant)>,
+    /// The machine's routers and prefixes; `None` if they may have changed.
+    pub(super) uplinks: Option<Uplinks>,
     /// When a link that has changed too soon is looked for again.
     pub(super) deadline: Option<Instant>,
 }
@@ -124,11 +126,13 @@ impl Survey {
         self.undecided.clear();
         self.attachments.clear();
         self.deadline = None;
+        let known = self.uplinks.take();
         if index.undeclared().next().is_none() {
             return routers;
         }
         // The last links stay. A dump fails while routes change, which causes another pass.
-        let Ok(uplinks) = kernel.uplinks().await else { return routers };
+        let uplinks = if known.is_some() { known } else { kernel.uplinks().await.ok() };
+        let Some(uplinks) = uplinks else { return routers };
         let mut ports = BTreeSet::new();
         let has_global = |link: &Interface| link.foreign.iter().any(|own| !is_link_local(own.addr()));
         for (name, link) in interfaces.iter().filter(|(_, link)| link.mac.is_some() && has_global(link)) {
@@ -170,6 +174,7 @@ impl Survey {
                 }
             }
         }
+        self.uplinks = Some(uplinks);
         routers
     }
 }

@@ -178,6 +178,11 @@ impl TableWriter {
         TableWatch::new(self.events.clone())
     }
 
+    /// The netlink address from which the writer's transactions come.
+    pub(crate) fn port(&self) -> u32 {
+        self.socket.port()
+    }
+
     /// Whether another program may have changed the table since the last read began.
     pub(crate) fn is_outdated(&self) -> bool {
         self.events.revision() != self.read_at

@@ -32,8 +32,9 @@ pub(crate) async fn sync(
     };
     let ours: BTreeSet<String> = all.iter().filter_map(link).collect();
     for name in ours.difference(wanted) {
-        if let Some(interface) = interfaces.get(name) {
+        if let Some(interface) = interfaces.get_mut(name) {
             set(rtnl, name, interface.index, 0).await?;
+            interface.src_valid_mark = false;
         }
         rtnl.change(Message::DelRule(record(name)), 0, || format!("rule del iif {name} nop")).await?;
     }

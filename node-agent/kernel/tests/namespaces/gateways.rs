@@ -239,7 +239,7 @@ async fn come_and_go(mut place: Place) {
              nexthop via {seven} dev cni0 weight 1 {fallback}"
         )
     );
-    let mut monitor = place.kernel.monitor().unwrap();
+    let mut monitor = litek8s_kernel::Monitor::open(&place.node.netns).unwrap();
     place.settle(&[7], true).await;
     assert_eq!(
         words(&place.routes()),

@@ -107,7 +107,7 @@ async fn a_settled_node_is_not_written_to() {
     // The link-local IPv6 address becomes usable some time after the link went up, which would be reported as a change.
     node.scratch.sh("sysctl -qw net.ipv6.conf.eth1.disable_ipv6=1");
     node.settle(&golden()).await;
-    let mut monitor = node.kernel.monitor().unwrap();
+    let mut monitor = litek8s_kernel::Monitor::open(&node.scratch.netns).unwrap();
     assert_eq!(node.settle(&golden()).await, []);
     // The first notice is about this rule, so nothing changed before it.
     node.scratch.sh("ip rule add fwmark 0x100/0xff00 table 77");

@@ -13,7 +13,7 @@ use crate::node::{Node, dual, golden, vip};
 async fn flushed_nftables_deleted_rules_and_an_emptied_table_are_noticed_and_come_back() {
     let node = Node::new().await;
     node.settle(&golden()).await;
-    let mut monitor = node.kernel.monitor().unwrap();
+    let mut monitor = node.kernel.monitor(&[]).unwrap();
     for (line, notice) in [
         ("nft flush ruleset", Notice::Nft),
         ("ip rule flush protocol 110", Notice::Rule),
@@ -33,10 +33,31 @@ async fn flushed_nftables_deleted_rules_and_an_emptied_table_are_noticed_and_com
 }
 
 #[tokio::test]
+async fn neither_the_writer_of_vips_nor_other_components_are_told_of_new_vips() {
+    let node = Node::new().await;
+    let monitors =
+        [node.kernel.monitor(&[]).unwrap(), litek8s_kernel::Monitor::without_vips(&node.scratch.netns).unwrap()];
+    node.settle(&dual()).await;
+    node.scratch.sh("ip route add blackhole 198.51.100.0/24 && ip rule add priority 7 lookup 7");
+    for mut monitor in monitors {
+        // Links, and their own addresses and routes, may change by themselves for some time.
+        let mut seen = Vec::new();
+        let until_rule = async {
+            while seen.last() != Some(&Notice::Rule) {
+                seen.push(monitor.next().await.unwrap());
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), until_rule).await.unwrap();
+        assert!(seen.contains(&Notice::ForeignRoute), "{seen:?}");
+        assert!(!seen.contains(&Notice::Route) && !seen.contains(&Notice::Nft), "{seen:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_vip_of_ipv6_comes_back_when_it_is_taken_and_when_its_link_was_down() {
     let node = Node::new().await;
     node.settle(&dual()).await;
-    let mut monitor = node.kernel.monitor().unwrap();
+    let mut monitor = node.kernel.monitor(&[]).unwrap();
     for (line, notice) in [
         ("ip -6 rule flush protocol 110", Notice::Rule),
         ("ip -6 route flush table 20003", Notice::Route),

@@ -45,24 +45,18 @@ pub(super) fn retired(desired: &Desired, observed: &Observed, active: &BTreeSet<
     let before = bindings(observed.nft.as_ref());
     let after = bindings(desired.nft.as_ref());
     let owners: BTreeMap<u32, u32> = desired.rules.iter().map(|rule| (rule.table, rule.mark)).collect();
-    let of_vips = |rule: &&Rule| rule.mark != 0;
-    let mask_changed = observed
-        .rules
-        .iter()
-        .filter(of_vips)
-        .any(|rule| desired.rules.iter().filter(of_vips).any(|wanted| wanted.mask != rule.mask));
+    let masks = |rules: &BTreeSet<Rule>| -> BTreeSet<u32> {
+        rules.iter().filter(|rule| rule.mark != 0).map(|rule| rule.mask).collect()
+    };
+    let (old_masks, new_masks) = (masks(&observed.rules), masks(&desired.rules));
+    let mask_changed = old_masks.iter().any(|old| new_masks.iter().any(|new| new != old));
+    let is_taken = |rule: &&Rule| owners.get(&rule.table).is_some_and(|owner| *owner != rule.mark);
+    let without_table: BTreeSet<u32> = observed.rules.iter().filter(is_taken).map(|rule| rule.mark).collect();
+    let is_rebound = |mark: &u32| after.get(mark).is_some_and(|binding| before.get(mark) != Some(binding));
     active
         .iter()
         .copied()
-        .filter(|mark| {
-            let rebound = after.get(mark).is_some_and(|binding| before.get(mark) != Some(binding));
-            let table_taken = observed
-                .rules
-                .iter()
-                .filter(|rule| rule.mark == *mark)
-                .any(|rule| owners.get(&rule.table).is_some_and(|owner| owner != mark));
-            rebound || table_taken || mask_changed
-        })
+        .filter(|mark| mask_changed || is_rebound(mark) || without_table.contains(mark))
         .collect()
 }
 

@@ -21,6 +21,9 @@ pub(crate) struct Writers {
     /// In the order of [`Protocol`], each with whether the kernel may have rules or routes of it.
     protocols: [(PolicyRouting, bool); 2],
     may_have_dummy_addresses: bool,
+    /// What the kernel is known to have of the steps that would otherwise read a rule or a route of every VIP.
+    valid_marks: Option<BTreeSet<String>>,
+    coexistence: Option<Routing>,
     /// The addresses that the ARP filter hid when it was opened.
     pub(crate) inherited_hidden: BTreeSet<IpAddr>,
 }
@@ -41,11 +44,23 @@ impl Writers {
             ],
             protocols: [protocol(DRAIN_PROTOCOL)?, protocol(COEXISTENCE_PROTOCOL)?],
             may_have_dummy_addresses: true,
+            valid_marks: None,
+            coexistence: None,
         })
     }
 
     pub(crate) fn table(&self, id: TableId) -> &ManagedTable {
         &self.tables[id as usize].2
+    }
+
+    /// The writer of the routes that each VIP has besides those of its plan.
+    pub(super) fn coexistence_routing(&self) -> &PolicyRouting {
+        &self.protocols[Protocol::Coexistence as usize].0
+    }
+
+    /// Makes the next write compare all rules and routes with the kernel.
+    pub(super) fn invalidate(&mut self) {
+        (self.valid_marks, self.coexistence) = (None, None);
     }
 
     /// Returns when another program has changed a table. The next write repairs it. Cancel-safe.
@@ -112,7 +127,8 @@ impl Writers {
         Ok(changes)
     }
 
-    /// Rules, routes and dummy addresses are compared with the kernel, unless there neither are nor were any.
+    /// Rules, routes and dummy addresses are compared with the kernel, unless they are known, or there neither are nor
+    /// were any.
     async fn write_step(
         &mut self,
         step: &Step,
@@ -120,7 +136,12 @@ impl Writers {
         observed: &mut Observed,
     ) -> anyhow::Result<()> {
         match step {
-            Step::SrcValidMark(links) => kernel.sync_src_valid_mark(links, observed).await?,
+            Step::SrcValidMark(links) => {
+                if self.valid_marks.take().as_ref() != Some(links) {
+                    kernel.sync_src_valid_mark(links, observed).await?;
+                }
+                self.valid_marks = Some(links.clone());
+            }
             Step::DummyAddresses(interfaces) => {
                 if self.may_have_dummy_addresses || !interfaces.is_empty() {
                     self.may_have_dummy_addresses = true;
@@ -133,7 +154,17 @@ impl Writers {
                 let is_needed = *desired != Routing::default();
                 if *may_have_routes || is_needed {
                     *may_have_routes = true;
-                    routing.sync(desired).await?;
+                    let is_remembered = matches!(protocol, Protocol::Coexistence);
+                    let is_extended = match self.coexistence.take_if(|_| is_remembered) {
+                        Some(before) => routing.extend(&before, desired).await,
+                        None => false,
+                    };
+                    if !is_extended {
+                        routing.sync(desired).await?;
+                    }
+                    if is_remembered {
+                        self.coexistence = Some(desired.clone());
+                    }
                     *may_have_routes = is_needed;
                 }
             }

@@ -83,7 +83,9 @@ impl NodeState {
     pub(crate) fn update(&mut self, event: Event, now: Instant) -> Duration {
         match event {
             Event::Address { all, own } => return self.update_addresses(all, own.map(|own| *own), now),
-            Event::Network(change) => self.index.network(*change),
+            Event::Network(change) => {
+                return if self.index.network(*change) { SETTLE_OBJECTS } else { FULL_PASS };
+            }
             Event::Config(change) => self.index.config(change),
             Event::Node(change) => self.index.node(change),
             Event::Gateway(change) => self.index.gateway(change),
@@ -158,6 +160,7 @@ impl NodeState {
             };
         };
         let is_move = matches!(&change, Change::Apply(one) if vips::waits(one) || !self.index.knows(&vips::key_of(one)));
+        let is_echo = matches!(&change, Change::Apply(one) if self.is_echo(one));
         if matches!(change, Change::Reset(_)) {
             self.listed();
         }
@@ -165,6 +168,10 @@ impl NodeState {
             return LINGER;
         }
         self.index.address(change);
-        if is_move { SETTLE_MOVES } else { SETTLE_OBJECTS }
+        match (is_move, is_echo) {
+            (true, _) => SETTLE_MOVES,
+            (false, true) => FULL_PASS,
+            (false, false) => SETTLE_OBJECTS,
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_crds::{Finding, VipAddress, names};
+use litek8s_crds::{Finding, VipAddress, VipAddressStatus, names};
 use litek8s_daemon::backoff::Backoff;
 use litek8s_plan::{Mac, mac_text};
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ use crate::vip::node_plan::NodePlan;
 use crate::vip::session::StatusPatch;
 use crate::vip::standing::Standing;
 use crate::vip::survey::Survey;
+use crate::vip::vips;
 
 /// How long the watch may take to show a patch that was sent. After that the patch is sent again.
 const PATCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,6 +115,31 @@ impl NodeState {
         reports.events.retain(|_, at| now < *at + EVENT_INTERVAL);
         statuses
     }
+
+    /// Whether a new version of a VipAddress differs from the known one only by the patch that this node still wants.
+    pub(super) fn is_echo(&self, new: &VipAddress) -> bool {
+        let key = vips::key_of(new);
+        let (Some((sent, _)), Some(old), Some(status)) =
+            (self.reports.sent.get(&key), self.index.own_address(&key), &new.status)
+        else {
+            return false;
+        };
+        let unpatched = |one: &VipAddress| {
+            let mut metadata = one.metadata.clone();
+            (metadata.resource_version, metadata.managed_fields) = (None, None);
+            let status = one.status.clone().unwrap_or_default();
+            (
+                metadata,
+                VipAddressStatus {
+                    observed_generation: None,
+                    conditions: Vec::new(),
+                    hardware_address: None,
+                    ..status
+                },
+            )
+        };
+        sent["status"] == own_fields(status) && old.spec == new.spec && unpatched(old) == unpatched(new)
+    }
 }
 
 impl Reports {
@@ -151,6 +177,7 @@ impl Reports {
     /// pause.
     fn due(&mut self, vip: &str, patch: Option<StatusPatch>, now: Instant) -> Option<StatusPatch> {
         let Some(patch) = patch else {
+            self.sent.remove(vip);
             self.unpatched.note(vip, true, now.into_std());
             return None;
         };
@@ -171,7 +198,8 @@ fn patch(
     mac: Option<Mac>,
     time: Timestamp,
 ) -> Option<StatusPatch> {
-    let status = address.status.clone().unwrap_or_default();
+    let none = VipAddressStatus::default();
+    let status = address.status.as_ref().unwrap_or(&none);
     let generation = address.metadata.generation;
     let conditions = standing.conditions(generation, &status.conditions, &Time(time));
     let mac = mac.map(mac_text);
@@ -179,6 +207,12 @@ fn patch(
     if conditions == status.conditions && same {
         return None;
     }
+    let wanted = VipAddressStatus {
+        observed_generation: generation,
+        conditions,
+        hardware_address: mac,
+        ..VipAddressStatus::default()
+    };
     Some(StatusPatch {
         vip: vip.to_owned(),
         namespace: address.metadata.namespace.clone().unwrap_or_default(),
@@ -187,9 +221,14 @@ fn patch(
         // patch, so the version is the precondition.
         body: json!({
             "metadata": {"resourceVersion": address.metadata.resource_version},
-            "status": {"observedGeneration": generation, "conditions": conditions, "hardwareAddress": mac},
+            "status": own_fields(&wanted),
         }),
     })
+}
+
+/// The fields of a status that the node writes.
+fn own_fields(status: &VipAddressStatus) -> Value {
+    json!({"observedGeneration": status.observed_generation, "conditions": status.conditions, "hardwareAddress": status.hardware_address})
 }
 
 #[cfg(test)]

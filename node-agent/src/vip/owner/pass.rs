@@ -20,9 +20,10 @@ struct Applied {
 }
 
 impl Owner {
-    pub(super) async fn pass(&mut self) -> anyhow::Result<()> {
+    /// Returns whether another pass has to look at the result.
+    pub(super) async fn pass(&mut self) -> anyhow::Result<bool> {
         self.detect_suspension();
-        let Some(mut assigned) = self.state.begin_pass(Instant::now()) else { return Ok(()) };
+        let Some(mut assigned) = self.state.begin_pass(Instant::now()) else { return Ok(false) };
         self.publish_client_gateways(&mut assigned.saved);
         let has_vips =
             !assigned.saved.facts.vips.is_empty() || self.state.election.takeovers().next().is_some();
@@ -42,7 +43,8 @@ impl Owner {
         self.dataplane.forget(&applied.postponed, &plan.draining);
         self.finish(&plan, &mut observed).await;
         self.save(assigned.saved);
-        Ok(())
+        let is_moving = !plan.draining.is_empty() || self.state.handovers.deadline().is_some();
+        Ok(self.dataplane.remember(&plan, observed, &applied.ops, is_moving))
     }
 
     /// Compiles the plan, and gives the tasks that probe and forward what they need before it is applied.

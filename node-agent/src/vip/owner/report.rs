@@ -95,6 +95,9 @@ impl Owner {
         if !self.state.index.synced() {
             return;
         }
+        if self.dataplane.has_read_kernel() {
+            self.survey.uplinks = None;
+        }
         let routers = self
             .survey
             .update(&self.dataplane.kernel, &self.state.index, &self.state.routers, observed)
