@@ -72,6 +72,7 @@ CHAPTERS = {
         ("Many pods", "cluster/cluster.py", "cluster"),
         ("Many agents", "endurance/size.py", "size"),
         ("Many VIPs", "src/scenario/scale.rs", "scale"),
+        ("One more VIP", "cluster/vip_cost.py", "vip-cost"),
         ("Many policies", "src/scenario/policy_compiler.rs", "policy-compiler"),
     ],
 }

@@ -33,6 +33,7 @@ declare -A programs=(
     [size]=bench/endurance/size.py
     [standbys]=bench/volumes/standbys.py
     [trusted-lan]=bench/pods/trusted_lan.py
+    [vip-cost]=bench/cluster/vip_cost.py
     [volumes]=bench/volumes/volumes.py
 )
 

@@ -35,8 +35,10 @@ async fn flushed_nftables_deleted_rules_and_an_emptied_table_are_noticed_and_com
 #[tokio::test]
 async fn neither_the_writer_of_vips_nor_other_components_are_told_of_new_vips() {
     let node = Node::new().await;
-    let monitors =
-        [node.kernel.monitor(&[]).unwrap(), litek8s_kernel::Monitor::without_vips(&node.scratch.netns).unwrap()];
+    let monitors = [
+        node.kernel.monitor(&[]).unwrap(),
+        litek8s_kernel::Monitor::without_vips(&node.scratch.netns).unwrap(),
+    ];
     node.settle(&dual()).await;
     node.scratch.sh("ip route add blackhole 198.51.100.0/24 && ip rule add priority 7 lookup 7");
     for mut monitor in monitors {
