@@ -1,133 +1,114 @@
-//! Sends the objects of a manifest to the server, by server-side apply.
+//! Sends objects to the server by server-side apply, or asks what that would change.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::path::Path;
-use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
-use kube::{Api, Client, Config};
-use litek8s_client::transport::http1_client;
-use litek8s_daemon::message::readable;
+use kube::{Api, Client};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
 
-use crate::Manifests;
-use crate::event::FileEvent;
-use crate::folder::MAX_DEPTH;
 use crate::nulls;
-use crate::objects::{self, Object};
+use crate::objects::Object;
 
-const FIELD_MANAGER: &str = "litek8s-manifests";
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Why a file is not applied.
-pub(crate) struct Refusal {
-    pub(crate) error: anyhow::Error,
-    /// For its Event, which more people may read than the file. It quotes neither a document nor a Secret.
-    pub(crate) summary: String,
+/// Applies objects of any kind as one field manager, which takes the fields that others have set.
+pub struct Applier {
+    client: Client,
+    manager: &'static str,
+    resources: Mutex<HashMap<GroupVersionKind, (ApiResource, Scope)>>,
 }
 
-impl Refusal {
-    fn whole(error: anyhow::Error) -> Self {
-        Self { summary: readable(&format!("{error:#}")).into_owned(), error }
-    }
-
-    fn without_cause(error: anyhow::Error, subject: &str) -> Self {
-        Self { summary: format!("{subject}: see the server's log"), error }
-    }
+/// What applying an object would do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// The cluster lacks the object.
+    Create,
+    /// The cluster's object differs.
+    Change,
+    /// The cluster's object would stay as it is.
+    Nothing,
 }
 
-/// One pass over the folder. It connects when it first has something to send.
-pub(crate) struct Applier<'a> {
-    manifests: &'a Manifests,
-    client: Option<Client>,
-    resources: HashMap<GroupVersionKind, (ApiResource, Scope)>,
-}
-
-impl<'a> Applier<'a> {
-    pub(crate) fn new(manifests: &'a Manifests) -> Self {
-        Self { manifests, client: None, resources: HashMap::new() }
+impl Applier {
+    /// `manager` is the name of the field manager.
+    pub fn new(client: Client, manager: &'static str) -> Self {
+        Self { client, manager, resources: Mutex::default() }
     }
 
-    /// Returns the number of objects. A file that cannot be read applies none; a refused object stops no other.
-    pub(crate) async fn apply(&mut self, path: &Path) -> Result<usize, Refusal> {
-        if path.is_dir() {
-            return Err(Refusal::whole(anyhow!(
-                "only {MAX_DEPTH} levels of subdirectories are read: move the files of this directory further up"
-            )));
+    /// The client that it sends with.
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// Creates or changes an object. One without a namespace goes into `default`.
+    ///
+    /// # Errors
+    /// When the server does not serve the kind, or refuses the object.
+    pub async fn apply(&self, object: &Object) -> anyhow::Result<()> {
+        patch(&self.api(object).await?, object, &self.params()).await?;
+        Ok(())
+    }
+
+    /// Finds out by a dry run what [`Self::apply`] would do.
+    ///
+    /// # Errors
+    /// As [`Self::apply`], except that the object's namespace may be missing.
+    pub async fn effect(&self, object: &Object) -> anyhow::Result<Effect> {
+        let api = self.api(object).await?;
+        let present = api.get_opt(&object.name).await?;
+        match (present, patch(&api, object, &self.params().dry_run()).await) {
+            (None, Ok(_)) => Ok(Effect::Create),
+            (None, Err(kube::Error::Api(refusal))) if refusal.code == 404 => Ok(Effect::Create),
+            (Some(present), Ok(applied)) => {
+                Ok(if declared(present) == declared(applied) { Effect::Nothing } else { Effect::Change })
+            }
+            (_, Err(error)) => Err(error.into()),
         }
-        let path = path.to_owned();
-        let read = tokio::task::spawn_blocking(move || objects::read(&path)).await;
-        let objects = read.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
-            let outermost = error.to_string();
-            Refusal::without_cause(error, &outermost)
-        })?;
-        let client = self.client().await.map_err(Refusal::whole)?;
-        let mut failures = Vec::new();
-        for object in &objects {
-            failures.extend(self.patch(&client, object).await.err().map(|error| (object, error)));
+    }
+
+    fn params(&self) -> PatchParams {
+        PatchParams::apply(self.manager).force().validation_strict()
+    }
+
+    async fn api(&self, object: &Object) -> anyhow::Result<Api<DynamicObject>> {
+        let mut resources = self.resources.lock().await;
+        if !resources.contains_key(&object.kind) {
+            resources.insert(object.kind.clone(), discover(&self.client, &object.kind).await?);
         }
-        let count = failures.len();
-        let Some((object, error)) = failures.into_iter().next() else { return Ok(objects.len()) };
-        let subject =
-            format!("{count} of {} objects failed: {} {}", objects.len(), object.kind.kind, object.name);
-        let error = error.context(subject.clone());
-        Err(if object.kind.kind == "Secret" {
-            Refusal::without_cause(error, &subject)
-        } else {
-            Refusal::whole(error)
+        Ok(match &resources[&object.kind] {
+            (resource, Scope::Cluster) => Api::all_with(self.client(), resource),
+            (resource, Scope::Namespaced) => {
+                Api::namespaced_with(self.client(), object.namespace().unwrap_or("default"), resource)
+            }
         })
     }
+}
 
-    /// Records why a file has failed and how often, or else removes that Event.
-    pub(crate) async fn report(&mut self, path: &Path, failure: Option<(&str, u32)>) {
-        let Ok(client) = self.client().await else { return };
-        let event = FileEvent::new(client, &self.manifests.url, path);
-        let written = match failure {
-            Some((summary, count)) => event.record(FIELD_MANAGER, summary, count).await,
-            None => event.delete().await,
-        };
-        if let Err(error) = written {
-            tracing::debug!(file = %path.display(), %error, "failed to write the manifest's event, skipping it");
+async fn patch(
+    api: &Api<DynamicObject>,
+    object: &Object,
+    params: &PatchParams,
+) -> kube::Result<DynamicObject> {
+    let mut content = object.content.clone();
+    loop {
+        let result = api.patch(&object.name, params, &Patch::Apply(&content)).await;
+        if !matches!(&result, Err(kube::Error::Api(refusal)) if nulls::remove_refused(&mut content, refusal))
+        {
+            return result;
         }
     }
+}
 
-    async fn client(&mut self) -> anyhow::Result<Client> {
-        if let Some(client) = &self.client {
-            return Ok(client.clone());
-        }
-        let file = Kubeconfig::read_from(&self.manifests.kubeconfig)?;
-        let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-        config.cluster_url = self.manifests.url.parse()?;
-        (config.proxy_url, config.read_timeout) = (None, Some(REQUEST_TIMEOUT));
-        Ok(self.client.insert(http1_client(config)?).clone())
+/// An object without what changes by itself between two requests.
+fn declared(mut object: DynamicObject) -> Value {
+    let metadata = &mut object.metadata;
+    (metadata.managed_fields, metadata.resource_version, metadata.generation) = (None, None, None);
+    if let Some(fields) = object.data.as_object_mut() {
+        fields.remove("status");
     }
-
-    async fn patch(&mut self, client: &Client, object: &Object) -> anyhow::Result<()> {
-        let (resource, scope) = match self.resources.entry(object.kind.clone()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(discover(client, &object.kind).await?),
-        };
-        let namespace = object.namespace();
-        let api: Api<DynamicObject> = match scope {
-            Scope::Cluster => Api::all_with(client.clone(), resource),
-            Scope::Namespaced => {
-                Api::namespaced_with(client.clone(), namespace.unwrap_or("default"), resource)
-            }
-        };
-        let params = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
-        let mut content = object.content.clone();
-        loop {
-            let result = api.patch(&object.name, &params, &Patch::Apply(&content)).await;
-            if !matches!(&result, Err(kube::Error::Api(refusal)) if nulls::remove_refused(&mut content, refusal))
-            {
-                return Ok(result.map(drop)?);
-            }
-        }
-    }
+    json!(object)
 }
 
 async fn discover(client: &Client, kind: &GroupVersionKind) -> anyhow::Result<(ApiResource, Scope)> {

@@ -2,42 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// How deep subfolders count.
-pub(crate) const MAX_DEPTH: usize = 4;
-
-/// Differs when a file was written or replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stamp {
-    inode: u64,
-    size: u64,
-    changed: (i64, i64),
-}
-
-impl Stamp {
-    pub(crate) fn of(path: &Path) -> io::Result<Self> {
-        let file = path.metadata()?;
-        Ok(Self { inode: file.ino(), size: file.size(), changed: (file.ctime(), file.ctime_nsec()) })
-    }
-}
-
-/// The manifests in `directory` and below. Hidden ones and those with a `NAME.skip` beside them are left out.
-/// A folder that is too deep is listed itself, so that it gets a warning.
-pub(crate) fn scan(directory: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
-    scan_to(directory, MAX_DEPTH)
-}
 
 /// The manifests that a server would take from `directory`, but at any depth, and sorted.
 ///
 /// # Errors
 /// When a folder cannot be read.
 pub fn files(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    Ok(scan_to(directory, usize::MAX)?.into_iter().map(|(path, _)| path).collect())
+    Ok(scan(directory, usize::MAX)?.into_iter().collect())
 }
 
-fn scan_to(directory: &Path, max_depth: usize) -> io::Result<Vec<(PathBuf, Stamp)>> {
+/// The manifests in `directory` and below. Hidden ones and those with a `NAME.skip` beside them are left out.
+/// A folder that is too deep is listed itself, so that it gets a warning.
+pub(crate) fn scan(directory: &Path, max_depth: usize) -> io::Result<Vec<PathBuf>> {
     // Links may form a loop.
     let mut entered = BTreeSet::new();
     let (mut found, mut pending) = (Vec::new(), vec![(directory.to_owned(), 0)]);
@@ -53,14 +30,14 @@ fn scan_to(directory: &Path, max_depth: usize) -> io::Result<Vec<(PathBuf, Stamp
             }
             let extension = path.extension().unwrap_or_default();
             if path.is_dir() && depth < max_depth {
-                if path.metadata().is_ok_and(|folder| entered.insert((folder.dev(), folder.ino()))) {
+                if path.canonicalize().is_ok_and(|folder| entered.insert(folder)) {
                     pending.push((path, depth + 1));
                 }
             } else if path.is_dir()
                 || (path.is_file()
                     && ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it)))
             {
-                found.extend(Stamp::of(&path).map(|stamp| (path, stamp)));
+                found.push(path);
             }
         }
     }
@@ -74,7 +51,7 @@ mod tests {
     #[test]
     fn only_manifests_that_are_not_hidden_or_skipped_are_listed() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(scan(&folder.path().join("missing")).unwrap(), []);
+        assert_eq!(scan(&folder.path().join("missing"), 4).unwrap().len(), 0);
         for name in [
             "a.yaml",
             "apps/b.YML",
@@ -90,7 +67,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();
         }
-        let mut found: Vec<_> = scan(folder.path()).unwrap().into_iter().map(|(path, _)| path).collect();
+        let mut found = scan(folder.path(), 4).unwrap();
         found.sort();
         assert_eq!(
             found,

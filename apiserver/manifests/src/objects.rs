@@ -40,6 +40,11 @@ impl Object {
         convert_each(text, Ok)
     }
 
+    /// Whether it is a Namespace or a definition, which other objects need.
+    pub fn comes_first(&self) -> bool {
+        ["Namespace", "CustomResourceDefinition"].contains(&self.kind.kind.as_str())
+    }
+
     /// Its namespace, if it names one.
     pub fn namespace(&self) -> Option<&str> {
         self.content["metadata"]["namespace"].as_str().filter(|name| !name.is_empty())
@@ -61,12 +66,10 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<Object>> {
     parse(&litek8s_daemon::text::decode(&bytes)?)
 }
 
-/// The objects of all documents and lists. Namespaces and definitions come first, since others need them.
+/// The objects of all documents and lists.
 fn parse(text: &str) -> anyhow::Result<Vec<Object>> {
     let mut objects = convert_each(text, object)?;
-    objects.sort_by_key(|object| {
-        !["Namespace", "CustomResourceDefinition"].contains(&object.kind.kind.as_str())
-    });
+    objects.sort_by_key(|object| !object.comes_first());
     Ok(objects)
 }
 
