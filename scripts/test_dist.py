@@ -204,6 +204,30 @@ class Dist(unittest.TestCase):
         self.assertEqual(checked.count(": OK"), 6)
         self.assertEqual(len(list(self.dist.iterdir())), 7)
 
+    def test_targets_that_the_toolchain_lacks_are_named_and_left_out(self) -> None:
+        directory = Path(tempfile.mkdtemp(dir=self.scratch))
+        (directory / "aarch64-apple-darwin").mkdir()
+        for name, text in {"rustc": 'echo "${0%/*}/$4"', "micromamba": "exit 1"}.items():
+            (directory / name).write_text(f"#!/bin/sh\n{text}\n")
+            (directory / name).chmod(0o755)
+        variables = {"PATH": f"{directory}:{os.defpath}"}
+
+        def plan(**more: str) -> str:
+            return subprocess.check_output([HERE / "dist.sh", "--plan"], env=variables | more, text=True)
+
+        self.assertIn("building for this machine and for aarch64-apple-darwin\n", plan())
+        self.assertIn("left out x86_64-pc-windows-gnu: Rust lacks this target: run `rustup target add", plan())
+        self.assertEqual(plan().count("left out"), 3)
+        self.assertNotIn("left out", plan(TARGETS="all"))
+        self.assertIn("x86_64-pc-windows-gnu", plan(TARGETS="all"))
+        self.assertTrue(plan(TARGETS="").endswith("building for this machine\n"))
+
+    def test_make_install_installs_only_the_command(self) -> None:
+        directory, program = Path(tempfile.mkdtemp(dir=self.scratch)), self.scratch / "program"
+        variables = {**os.environ, "LITEK8S_BIN": str(program), "LITEK8S_INSTALL_DIR": str(directory)}
+        subprocess.check_output([HERE / "install-command.sh"], env=variables)
+        self.assertEqual([file.read_bytes() for file in directory.iterdir()], [program.read_bytes()])
+
     def test_laptops_get_an_archive_each_and_the_chart_names_the_image(self) -> None:
         directory = Path(tempfile.mkdtemp(dir=self.scratch))
         for platform, program in LAPTOP_PROGRAMS.items():

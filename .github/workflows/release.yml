@@ -40,7 +40,7 @@ jobs:
       - run: rustup target add aarch64-unknown-linux-gnu
       # The binaries are compiled with the name of the node image, and the chart gets the name of its own.
       - run: scripts/publish.sh names >>"$GITHUB_ENV"
-      - run: make dist
+      - run: make dist TARGETS=all
       - uses: actions/upload-artifact@v4
         with: {name: unsigned, path: dist}
 
