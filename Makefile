@@ -88,7 +88,7 @@ ABOUT_dev-vm := Dev clusters without root, in Docker on cgroup v2, in an emulato
 ABOUT_lxc := A server with pods in an unprivileged LXC container, on this kernel and in an emulator
 ABOUT_roles := Changes of a machine's role under a running pod
 ABOUT_firewall := The command that doctor prints for a host's firewall
-ABOUT_cluster-file := All scenarios of litek8s cluster: adoption, roles, upgrades, rebuilds and bad input
+ABOUT_cluster-file := All scenarios of litek8s cluster: adoption, roles, upgrades, rebuilds, unusual machines and bad input
 ABOUT_three-machines := One cluster file installs, upgrades and rebuilds three emulated machines
 
 .PHONY: long-list
@@ -204,7 +204,7 @@ test-tutorial: ## Run docs/tutorial.md and the README's objects on a VM and a ho
 
 .PHONY: test-cluster-file
 test-cluster-file: ## Run `litek8s cluster` on machines in namespaces; LONG=1 adds upgrades, rebuilds and more bad input
-	@scripts/tools.sh machines
+	@scripts/tools.sh $(if $(LONG),cluster-file,machines)
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
 	@python3 compat/test_cluster_file.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}" $(if $(LONG),--long) $(SCENARIO)
 
@@ -238,8 +238,13 @@ test-hosts: ## Install, serve, lose power and uninstall on each host of compat/i
 	@scripts/tools.sh hosts
 	@PYTHONPATH=compat python3 compat/install/each_host.py $(HOST)
 
+.PHONY: install
+install: ## Build the optimised litek8s command for this machine, and put it into /usr/local/bin, or ~/.local/bin without root
+	@scripts/tools.sh build
+	@scripts/install-command.sh
+
 .PHONY: dist
-dist: tools ## Build for Linux, macOS and Windows, and write archives, Debian packages, images and chart into dist/
+dist: tools ## Build for each system that the toolchain has, and write archives, Debian packages, images and chart into dist/
 	@scripts/dist.sh
 
 .PHONY: node-image

@@ -39,9 +39,9 @@ def main():
     prepare_process()
     make, install = commands("README.md")
     up, tour, laptop = commands("docs/quick-start.md")
-    assert install[:2] == ["make dist", "sh dist/install.sh"], install
+    assert install[0] == "make install", install
     tutorial = [line for block in commands("docs/tutorial.md") for line in block]
-    assert all(line in tutorial for line in install[2:]), f"docs/tutorial.md lacks one of {install}"
+    assert all(line in tutorial for line in install[1:]), f"docs/tutorial.md lacks one of {install}"
     assert laptop in commands("docs/install/dev-clusters.md"), f"docs/install/dev-clusters.md lacks {laptop}"
     assert make == ["make up", "make test"], make
     assert up == ["make up"], up

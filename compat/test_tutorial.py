@@ -29,7 +29,6 @@ from harness.image import image
 from harness.machine_disk import PASSWORD
 from harness.manual import code_blocks, expect_no_finding, remove_placeholder, run_readme, with_values
 from harness.programs import BUSYBOX, ROOT, TOOLS, TRAEFIK, prepare_process, run
-from harness.release import write_release
 from harness.servers import Servers
 from harness.terminal import converse
 from harness.waiting import eventually, wait_for
@@ -244,7 +243,7 @@ def start_machines(binary, cleanup):
     fleet = Fleet(binary, cleanup)
     cleanup.enter_context(inside(fleet.laptop.path))
     fleet.add(MACHINES)
-    write_release(binary, fleet.directory / "dist")
+    fleet.strip_command()
     fleet.internet.router.ip(f"address add {AUTHORITY}/32 dev lo")
     fleet.docker_hub.publish("redis:7", REDIS.read_bytes())
     fleet.docker_hub.publish("traefik:v3.7", traefik_image(trusted=start_authority(fleet, cleanup)))

@@ -18,7 +18,7 @@ ARROWS = {
     "cli": "client cluster command crds daemon doctor monitoring plan podspec promql protocol restic",
     "client": "codec daemon protocol reconcile",
     "cluster": "client daemon machinery protocol raft store",
-    "cluster-file": "cli client codec command crds daemon doctor podspec",
+    "cluster-file": "cli client codec command crds daemon doctor manifests podspec",
     "codec": "",
     "command": "client daemon",
     "compat": "lab machinery",

@@ -13,7 +13,8 @@
 # `tools.sh hosts` also brings what makes root file systems, and emulators for x86-64 and arm64.
 # `tools.sh lxc` also brings LXC, a root file system with systemd, and the virtual machine.
 # `tools.sh machines` also brings systemd, sshd, sudo and the image of BusyBox, for machines in namespaces.
-# `tools.sh tutorial` also brings those, Traefik, pebble, and the image of Redis.
+# `tools.sh cluster-file` also brings those, the current OpenSSH, sudo-rs and uutils.
+# `tools.sh tutorial` also brings what `machines` does, Traefik, pebble, and the image of Redis.
 # `tools.sh recipes` also brings Traefik, clients for DNS and MQTT, and the images that docs/recipes is tested with.
 # `tools.sh laptop` also brings wine, Chromium, a compiler for Windows and the image of BusyBox.
 # `tools.sh windows` brings only Debian packages, among them a compiler for Windows.
@@ -49,6 +50,8 @@ seaweedfs_version=4.18
 rest_server_suite=trixie # Debian 12 lacks it
 ntfy_suite=trixie # Debian 12 lacks it
 restic_version=0.18.1 # the tests also run with Debian's older one
+openssh_version=10.5p1
+rust_userland_suite=forky # Debian 12 lacks sudo-rs, and has an early uutils
 etcd_version=3.4.16
 wireguard_go_suite=trixie # the first Debian whose wireguard-go has TUN offloads and UDP segmentation
 nextest_version=0.9.132
@@ -152,7 +155,7 @@ debian_packages() {
 		strip binutils
 		sysctl procps
 	END
-    [[ $1 != tutorial && $1 != machines ]] || while read -r program package; do
+    [[ $1 != tutorial && $1 != machines && $1 != cluster-file ]] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
 		crun crun
@@ -199,6 +202,7 @@ debian_packages() {
 		mmdebstrap mmdebstrap
 		qemu-system-x86_64 qemu-system-x86
 	END
+    [ "$1" != cluster-file ] || have patchelf || missing+=(patchelf)
     [ "$1" != three-machines ] || have ssh || missing+=(openssh-client)
     [ "$1" != one-line ] || have ansible-playbook || missing+=(ansible-core)
     [ "$1" != publish ] || have skopeo || missing+=(skopeo)
@@ -581,6 +585,34 @@ sftp_server() {
     mv "$scratch/sshd" .tools/sshd
 }
 
+# It stays off the PATH, so that the gate uses Debian's client.
+current_openssh() {
+    [ ! -x .tools/openssh/bin/ssh ] || return 0
+    have micromamba || die "no micromamba: put the ssh of OpenSSH $openssh_version into .tools/openssh/bin"
+    say "downloading OpenSSH $openssh_version"
+    micromamba create -q -y -p "$PWD/.tools/openssh" --override-channels -c conda-forge "openssh=$openssh_version"
+}
+
+# sudo-rs and uutils, as Ubuntu has them, for the /usr/local of a machine. They bring their newer C library along.
+rust_userland() {
+    [ ! -e .tools/rust-userland ] || return 0
+    say "downloading sudo-rs and uutils of Debian $rust_userland_suite"
+    local apt=$PWD/$scratch/userland-packages draft=$scratch/rust-userland libraries=/usr/local/lib/rust-userland file
+    (private_apt "$apt" "$rust_userland_suite" && cd "$apt" &&
+        apt-get "${apt_options[@]}" download sudo-rs rust-coreutils libc6 libpcre2-8-0 libselinux1 libssl3t64 libsystemd0) ||
+        die "could not download sudo-rs and rust-coreutils"
+    for file in "$apt"/*.deb; do dpkg-deb -x "$file" "$apt/root"; done
+    mkdir -p "$draft/bin" "$draft/lib/rust-userland"
+    cp -P "$apt"/root/usr/lib/*-linux-gnu/*.so.* "$draft/lib/rust-userland"
+    cp "$apt"/root/usr/{bin/coreutils,lib/cargo/bin/sudo} "$draft/bin"
+    for file in "$draft"/bin/*; do
+        patchelf --set-interpreter "$libraries/$(basename "$(patchelf --print-interpreter "$file")")" "$file"
+        patchelf --force-rpath --set-rpath "$libraries" "$file"
+    done
+    for file in "$apt"/root/usr/lib/cargo/bin/coreutils/*; do [ -e "$draft/bin/${file##*/}" ] || ln -s coreutils "$draft/bin/${file##*/}"; done
+    mv "$draft" .tools/rust-userland
+}
+
 # Repositories of backups.
 repository_servers() {
     sftp_server
@@ -737,9 +769,10 @@ lxc)
     containerd_and_init
     lxc
     ;;
-machines)
+machines | cluster-file)
     sftp_server
     python3 scripts/images.py busybox
+    [ "$1" = machines ] || { current_openssh; rust_userland; }
     ;;
 tutorial)
     sftp_server

@@ -11,8 +11,9 @@ CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 def from_init(owner: Owner) -> None:
     """The file of `cluster init` works unchanged."""
     owner.fleet.add({"a": A, "home": HOME})
+    owner.fleet.strip_command()
     owner.succeeds("init", f"root@{A}", f"root@{HOME}", "-f", "new.yaml")
-    owner.apply("-f", "new.yaml")
+    expect("(this program)" in owner.apply("-f", "new.yaml"), "the file names a release")
     expect(len(nodes := owner.nodes()) == 2, nodes)
     owner.expect_ready(*nodes)
     owner.fails("init", f"root@{A}", naming=(FILE, "exists"))

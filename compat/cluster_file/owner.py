@@ -82,13 +82,13 @@ class Run:
 
 
 class Owner:
-    """`file` is the cluster file, which is saved before each command."""
+    """`file` is the cluster file, which is saved before each command. `ssh` replaces the host's client."""
 
-    def __init__(self, releases: Releases, cleanup: ExitStack) -> None:
+    def __init__(self, releases: Releases, cleanup: ExitStack, ssh: Path | None = None) -> None:
         self.fleet, self._releases, self._cleanup = Fleet(releases.binary, cleanup), releases, cleanup
         self.file: Json = {"name": "home", "machines": []}
         self.password, self.output = PASSWORD, ""
-        self.tokens = TokenWatch(self.fleet, cleanup)
+        self.tokens = TokenWatch(self.fleet, cleanup, ssh)
         self.use_release("dist")
 
     def use_release(self, name: str) -> None:
@@ -119,6 +119,12 @@ class Owner:
             for index, (key, value) in enumerate(entry.items()):
                 lines.append(f"  {' ' if index else '-'} {key}: {json.dumps(value)}")
         return "\n".join([*lines, ""])
+
+    def write_manifests(self, *objects: Json) -> None:
+        """Replaces the content of the file's folder of manifests."""
+        self.file["manifests"] = "manifests"
+        (self.fleet.directory / "manifests").mkdir(exist_ok=True)
+        (self.fleet.directory / "manifests/all.yaml").write_text("\n---\n".join(map(json.dumps, objects)))
 
     def start(self, *arguments: str) -> Run:
         # Another run may be reading the file.
@@ -161,6 +167,9 @@ class Owner:
     def nodes(self) -> dict[str, Json]:
         return {node["metadata"]["name"]: node for node in self.fleet.kubectl_get("nodes")["items"]}
 
+    def taints(self, name: str) -> set[str]:
+        return {f"{taint['key']}:{taint['effect']}" for taint in self.nodes()[name]["spec"].get("taints", [])}
+
     def expect_ready(self, *names: str) -> None:
         """Exactly these nodes exist, and they are ready and run the release of the file."""
         nodes = self.nodes()
@@ -176,9 +185,9 @@ class Owner:
         wanted = dict.fromkeys(servers, ("voter", True)) | ({witness: ("witness", True)} if witness else {})
         expect(found == wanted, found)
 
-    def run_pod(self, name: str, node: str, note: str = "") -> None:
+    def run_pod(self, name: str, node: str, note: str = "", image: str = "busybox:stable") -> None:
         """Starts a Deployment on a node. With a `note`, it gets a volume of the same name that contains the note."""
-        container: Json = {"name": "c", "image": "busybox:stable", "command": SLEEP}
+        container: Json = {"name": "c", "image": image, "command": SLEEP}
         spec = {"nodeSelector": {"kubernetes.io/hostname": node}, "containers": [container]}
         if note:
             claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}}

@@ -9,6 +9,7 @@ import shlex
 import shutil
 import threading
 from contextlib import ExitStack, suppress
+from pathlib import Path
 
 from harness.fleet import Fleet
 from harness.machine_disk import PASSWORD
@@ -26,12 +27,12 @@ class TokenWatch:
     The samples can miss a short process. sudo writes its commands to the journal, which `check` reads too.
     """
 
-    def __init__(self, fleet: Fleet, cleanup: ExitStack) -> None:
+    def __init__(self, fleet: Fleet, cleanup: ExitStack, ssh: Path | None = None) -> None:
         self.fleet, self._ssh_log = fleet, fleet.directory / "ssh-commands"
         self._seen: set[bytes] = set()
         wrapper = fleet.directory / "bin/ssh"
         record = f"""printf '%s\\n' "$*" >>{shlex.quote(str(self._ssh_log))}"""
-        wrapper.write_text(f'#!/bin/sh\n{record}\nexec {shutil.which("ssh")} "$@"\n')
+        wrapper.write_text(f'#!/bin/sh\n{record}\nexec {ssh or shutil.which("ssh")} "$@"\n')
         wrapper.chmod(0o755)
         self._done = threading.Event()
         sampler = threading.Thread(target=self._sample)

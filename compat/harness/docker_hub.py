@@ -43,7 +43,7 @@ class DockerHub:
                 self.wfile.write(self.content())
 
             def content(self) -> bytes:
-                name, _, reference = ("", "", *self.path.split("/"))[-3:]
+                name, _, reference = ("", "", *self.path.partition("?")[0].split("/"))[-3:]
                 return contents.get(reference) or contents.get(f"{name}:{reference}", b"")
 
             def log_message(self, format: str, *arguments: object) -> None:

@@ -64,6 +64,11 @@ class Fleet(Cluster):
             self.machines[name].await_boot()
         return [self.machines[name] for name in addresses]
 
+    def strip_command(self) -> None:
+        """For a cluster file without a release, which uploads the command itself. A debug build is mostly symbols."""
+        (command := self.directory / "bin/litek8s").unlink()
+        run("strip", "-o", command, self.binary)
+
     def reinstall(self, name: str) -> None:
         """The machine loses its disk, and boots a new system, whose host key the laptop does not know."""
         self.machines[name].install_system(self._key, self._files)

@@ -13,13 +13,14 @@ use kube::config::Kubeconfig;
 use kube::{Client, Config};
 use litek8s_client::transport;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Child;
 use tokio::time::timeout;
 
 use crate::facts::{DEFAULT_PORT, Facts, api_port};
 use crate::host::Host;
+use crate::login::Login;
 use crate::session::Reply;
 use crate::state::{self, Member, Node, State};
 
@@ -27,7 +28,7 @@ const SYSTEM_NAMESPACE: &str = "/api/v1/namespaces/kube-system";
 const UNCONFIRMED: &str = "litek8s.dev/restore-unconfirmed";
 pub(crate) const BACKUP_CONFIG: &str = "/apis/litek8s.dev/v1/backupconfigs/default";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// A name in every server's certificate, whatever the address.
 const SERVER_NAME: &str = "kubernetes";
 
@@ -82,6 +83,10 @@ impl Api {
         self.request(Method::GET, path, None).await
     }
 
+    pub(crate) async fn is_answering(&self) -> bool {
+        self.get("/version").await.is_ok()
+    }
+
     /// A merge patch. It does nothing if there is no such object.
     pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<()> {
         self.request(Method::PATCH, path, Some(("application/merge-patch+json", patch))).await.map(drop)
@@ -95,6 +100,12 @@ impl Api {
         body: Option<(&str, &Value)>,
     ) -> Result<Value> {
         send(&self.client, method, path, body).await
+    }
+
+    /// Records the machines that `litek8s cluster apply` must not add again.
+    pub(crate) async fn set_removed(&self, names: impl IntoIterator<Item = &String>) -> Result<()> {
+        let patch = json!({"metadata": {"annotations": {state::REMOVED: state::list_value(names)}}});
+        self.patch(SYSTEM_NAMESPACE, &patch).await.context("failed to record the removed machines")
     }
 
     pub(crate) async fn pods_on(&self, node: &str) -> Result<Vec<Value>> {
@@ -135,6 +146,7 @@ impl Api {
         Ok(State {
             uid: state::text(&system["metadata"]["uid"]),
             is_unconfirmed: system["metadata"]["annotations"][UNCONFIRMED].is_string(),
+            removed: state::listed(&system, state::REMOVED).map(str::to_owned).collect(),
             members: members.into_iter().map(|member| (member.name.clone(), member)).collect(),
             nodes: state::items(&nodes["items"]).map(node).collect(),
         })
@@ -211,11 +223,14 @@ async fn open_tunnel(host: &Host, target: SocketAddr) -> Result<(Child, u16)> {
     let batch = if std::io::stdin().is_terminal() { "BatchMode=no" } else { "BatchMode=yes" };
     let mut command = host.route.command(&["-o", batch, "-o", "ControlPath=none", "-L", &forward]);
     let mut process =
-        command.arg("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        command.arg("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut login = Login::new(&host.name, process.stderr.take().context("ssh has no pipes")?);
     let (input, output) = process.stdin.as_mut().zip(process.stdout.as_mut()).context("ssh has no pipes")?;
-    input.write_all(b"\nconnected\n").await?;
-    input.flush().await?;
-    let mut lines = BufReader::new(output.take(1 << 20)).lines();
-    while lines.next_line().await?.context("failed to open an SSH tunnel to the API")? != "connected" {}
+    // If ssh has ended already, its output says why.
+    let _ = async { input.write_all(b"\nconnected\n").await.and(input.flush().await) }.await;
+    let connected = login.until(&mut BufReader::new(output), "connected").await;
+    connected
+        .map_err(|ended| host.route.failure(ended))
+        .context("failed to open an SSH tunnel to the API")?;
     Ok((process, port))
 }

@@ -1,25 +1,32 @@
 //! `litek8s cluster apply`: surveys, plans, checks, asks, and carries the plan out.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use litek8s_daemon::{errln, outln};
 
 use crate::api::Api;
-use crate::file::ClusterFile;
-use crate::plan::{Kind, Plan, Situation};
+use crate::facts::Facts;
+use crate::file::{ClusterFile, Registries, RegistryFiles};
+use crate::objects::Objects;
+use crate::plan::{Kind, Paths, Plan, Situation};
 use crate::recovery::Recovery;
 use crate::release::Release;
-use crate::state;
+use crate::state::{self, State};
 use crate::steps::Steps;
 use crate::survey::{Running, Survey};
-use crate::{Apply, checks, context, upgrade_from_0_4};
+use crate::{Apply, checks, context, left_out, probe, upgrade_from_0_4};
 
 struct Run<'a> {
     options: &'a Apply,
     release: Release,
     recovery: Option<Recovery>,
+    registries: Option<RegistryFiles>,
+    objects: Objects,
     survey: Survey<'a>,
+    /// The machines that should match the file, but that this run cannot change.
+    left_out: BTreeSet<usize>,
 }
 
 /// How one round of planning and acting ended.
@@ -32,11 +39,21 @@ enum Outcome {
 
 pub(crate) async fn run(path: &Path, options: &Apply) -> Result<()> {
     let file = ClusterFile::read(path)?;
-    let release = Release::open(&file.release, file.release_key.as_ref()).await.map_err(unchanged)?;
+    if let Some(name) = options.rejoin.iter().find(|name| file.position(name).is_none()) {
+        bail!("--rejoin: {} has no machine named {name}", path.display());
+    }
+    let registries = file.registries.as_ref().map(Registries::read).transpose().map_err(unchanged)?;
+    let objects = Objects::read(&file).map_err(unchanged)?;
+    let release = match &file.release {
+        Some(location) => Release::open(location, file.release_key.as_ref()).await,
+        None => Release::of_this_program().await,
+    };
+    let release = release.map_err(unchanged)?;
     let recovery = options.recovery_file.as_ref();
     let recovery =
         recovery.map(|path| Recovery::read(path, options.repository.as_deref(), &file)).transpose()?;
-    let mut run = Run { options, release, recovery, survey: Survey::new(&file).await? };
+    let survey = Survey::new(&file).await?;
+    let mut run = Run { options, release, recovery, registries, objects, survey, left_out: BTreeSet::new() };
     let result = run.converge().await;
     run.survey.unlock().await;
     result
@@ -49,29 +66,49 @@ fn unchanged(error: anyhow::Error) -> anyhow::Error {
 impl Run<'_> {
     async fn converge(&mut self) -> Result<()> {
         let running = self.survey.take().await.map_err(unchanged)?;
-        for (&index, reason) in &self.survey.unreachable {
-            errln!(
-                "warning: {} is unreachable, and is left out: {reason}",
-                self.survey.file.machines[index].name
-            );
-        }
         let mut outcome = self.round(running).await?;
         if matches!(outcome, Outcome::Started) {
             let running = self.survey.look_at_cluster().await?;
             outcome = self.round(Ok(running)).await?;
         }
         if let Outcome::Done(api) = outcome {
-            self.report(&api).await?;
+            let state = api.state().await?;
+            self.forget_removed(&api, &state).await?;
+            report(&api, &state).await;
             context::merge(&self.survey, &api, self.options.kubeconfig.as_deref(), None, true).await?;
         }
-        let names: Vec<&str> =
-            self.survey.unreachable.keys().map(|&it| self.survey.file.machines[it].name.as_str()).collect();
+        let names =
+            Vec::from_iter(self.left_out.iter().map(|&it| self.survey.file.machines[it].name.as_str()));
         ensure!(
             names.is_empty(),
-            "left out as unreachable: {}. Run this command again to catch up",
+            "left out: {}. When you have fixed the cause, run this command again to catch up",
             names.join(", ")
         );
         Ok(())
+    }
+
+    /// The facts of the machines that this run may change. It warns of each other one.
+    fn select(&mut self, state: Option<&State>) -> Result<Vec<Option<Facts>>> {
+        let (file, mut facts) = (self.survey.file, self.survey.facts.clone());
+        let removed = left_out::removed(file, state, &self.options.rejoin);
+        for &index in &removed {
+            let name = &file.machines[index].name;
+            errln!(
+                "warning: {name} was removed, and stays out. Delete its entry, or add it again with --rejoin {name}"
+            );
+            facts[index] = None;
+        }
+        let unreachable = self.survey.unreachable.iter().filter(|(index, _)| !removed.contains(index));
+        let unreachable =
+            unreachable.map(|(&index, reason)| (index, "is unreachable, and is", reason.to_string()));
+        let unfit = left_out::unfit(file, &self.release, &facts)?.into_iter();
+        for (index, what, reason) in unreachable.chain(unfit.map(|(index, reason)| (index, "is", reason))) {
+            if self.left_out.insert(index) {
+                errln!("warning: {} {what} left out: {reason}", file.machines[index].name);
+            }
+            facts[index] = None;
+        }
+        Ok(facts)
     }
 
     async fn round(&mut self, running: Running) -> Result<Outcome> {
@@ -79,48 +116,62 @@ impl Run<'_> {
             Ok((api, state)) => (Some(api), Some(state), None),
             Err(error) => (None, None, Some(error)),
         };
-        let (facts, addresses) = (self.survey.facts.clone(), self.survey.addresses.clone());
-        let situation = Situation {
+        let (facts, addresses) =
+            (self.select(state.as_ref()).map_err(unchanged)?, self.survey.addresses.clone());
+        let registries = self.registries.as_ref().map(RegistryFiles::sum);
+        let expected = Situation {
             file: self.survey.file,
             release: &self.release,
             facts: &facts,
             addresses: &addresses,
+            paths: &Paths::default(),
+            registries: registries.as_deref(),
             state: state.as_ref(),
             has_recovery_file: self.recovery.is_some(),
             allows_downgrade: self.options.allow_downgrade,
         };
-        let Some(mut plan) = Plan::new(&situation).map_err(unchanged)? else {
-            bail!(
-                "{:#}\nNothing was changed. A cluster needs more than half of its servers and witnesses. If the others \
-                 are lost for good, stop litek8s-server on a surviving one, run `litek8s server recover` there, and \
-                 apply the file again.",
-                silence.unwrap_or_else(|| anyhow!("no server of the cluster answers"))
-            );
+        // The first plan tells which machines have to find each other. What they find can add steps to it.
+        let draft = plan(&expected, silence).map_err(unchanged)?;
+        let paths = match entry(&draft, api.as_ref()) {
+            Some(server) => probe::paths(&self.survey, &expected, &draft, server).await.map_err(unchanged)?,
+            None => Paths::default(),
         };
+        let situation = Situation { paths: &paths, ..expected };
+        let mut plan = plan(&situation, None).map_err(unchanged)?;
         self.check(&situation, &mut plan, api.as_ref()).await.map_err(unchanged)?;
-        if plan.is_empty() {
-            outln!("Nothing to change: the machines that were reached match the file.");
-        } else {
-            outln!("Plan for the cluster {}, with litek8s {}:", situation.file.name, self.release.version);
-            plan.steps(&situation).iter().for_each(|step| outln!("  - {step}"));
-        }
-        plan.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
-        let changes = upgrade_from_0_4::describe(&self.survey, &situation, &plan, api.as_ref()).await;
-        changes.map_err(unchanged)?.lines().for_each(|line| outln!("{line}"));
-        let is_agreed = if plan.is_empty() {
-            !self.options.consent.is_dry_run()
-        } else {
-            self.options.consent.ask().await?
-        };
-        if !is_agreed {
+        if !self.agrees(&situation, &plan, api.as_ref()).await? {
             return Ok(Outcome::DryRun);
         }
-        let steps =
-            Steps { survey: &mut self.survey, situation, plan: &plan, recovery: self.recovery.as_ref() };
+        let (recovery, registries, objects) =
+            (self.recovery.as_ref(), self.registries.as_ref(), &self.objects);
+        let steps = Steps { survey: &mut self.survey, situation, plan: &plan, recovery, registries, objects };
         let api = steps.run(api).await.map_err(|error| {
             anyhow!("{error:#}\nThe later steps were not begun. When you have fixed the cause, run this command again.")
         })?;
         Ok(if plan.only_starts() { Outcome::Started } else { Outcome::Done(Box::new(api)) })
+    }
+
+    /// Shows the plan, and asks the owner.
+    async fn agrees(&self, situation: &Situation<'_>, plan: &Plan, api: Option<&Api>) -> Result<bool> {
+        if plan.is_empty() {
+            outln!("Nothing to change: the machines that were reached match the file.");
+        } else {
+            let which = if self.release.is_this_program() { " (this program)" } else { "" };
+            outln!(
+                "Plan for the cluster {}, with litek8s {}{which}:",
+                situation.file.name,
+                self.release.version
+            );
+            plan.steps(situation).iter().for_each(|step| outln!("  - {step}"));
+        }
+        plan.warnings.iter().for_each(|warning| errln!("warning: {warning}"));
+        let changes = upgrade_from_0_4::describe(&self.survey, situation, plan, api).await;
+        changes.map_err(unchanged)?.lines().for_each(|line| outln!("{line}"));
+        if plan.is_empty() {
+            Ok(!self.options.consent.is_dry_run())
+        } else {
+            self.options.consent.ask().await
+        }
     }
 
     /// Completes the plan with what only the machines can tell.
@@ -138,8 +189,10 @@ impl Run<'_> {
         if let Some(api) = api {
             checks::check_names_are_free(api, situation, plan).await?;
         }
-        let Some(first) = plan.installs().next() else { return Ok(()) };
-        let server = api.map_or(first.machine, |api| api.index);
+        if !plan.only_starts() {
+            self.objects.plan(api, plan).await;
+        }
+        let Some((first, server)) = plan.installs().next().zip(entry(plan, api)) else { return Ok(()) };
         let restore = self.recovery.as_ref().filter(|_| first.kind == Kind::Restore);
         checks::upload(&self.survey, situation, plan, restore.and_then(|recovery| recovery.keeper)).await?;
         let warnings = checks::check(&self.survey, situation, plan, server).await?;
@@ -150,24 +203,47 @@ impl Run<'_> {
         }
     }
 
-    /// Says what is wrong in a cluster whose machines match the file.
-    async fn report(&self, api: &Api) -> Result<()> {
-        let state = api.state().await?;
-        let ready = state.nodes.values().filter(|node| node.is_ready).count();
-        outln!("{ready} of {} nodes are Ready.", state.nodes.len());
-        let nodes = state.nodes.iter().filter(|(_, node)| !node.is_ready).map(|(name, _)| name);
-        let members = state.members.values().filter(|member| !member.is_healthy()).map(|member| &member.name);
-        for name in std::collections::BTreeSet::from_iter(nodes.chain(members)) {
-            errln!("warning: {name} is not healthy; `litek8s doctor` shows why");
+    /// Once a removed machine's entry is gone, a new entry with its name may join.
+    async fn forget_removed(&self, api: &Api, state: &State) -> Result<()> {
+        let removed = left_out::removed(self.survey.file, Some(state), &[]);
+        if removed.len() == state.removed.len() {
+            return Ok(());
         }
-        let missing = missing_claims(api).await.unwrap_or_default();
-        if !missing.is_empty() {
-            errln!(
-                "warning: the data of {} is missing; `litek8s restore claim --missing` restores it",
-                missing.join(", ")
-            );
-        }
-        Ok(())
+        api.set_removed(removed.iter().map(|&index| &self.survey.file.machines[index].name)).await
+    }
+}
+
+/// `silence` is why no server answers, if none does.
+fn plan(situation: &Situation<'_>, silence: Option<anyhow::Error>) -> Result<Plan> {
+    Plan::new(situation)?.ok_or_else(|| {
+        anyhow!(
+            "{:#}\nA cluster needs more than half of its servers and witnesses. If the others are lost for good, stop \
+             litek8s-server on a surviving one, run `litek8s server recover` there, and apply the file again.",
+            silence.unwrap_or_else(|| anyhow!("no server of the cluster answers"))
+        )
+    })
+}
+
+/// The server that lets machines join.
+fn entry(plan: &Plan, api: Option<&Api>) -> Option<usize> {
+    api.map(|api| api.index).or_else(|| Some(plan.start.first()?.machine))
+}
+
+/// Says what is wrong in a cluster whose machines match the file.
+async fn report(api: &Api, state: &State) {
+    let ready = state.nodes.values().filter(|node| node.is_ready).count();
+    outln!("{ready} of {} nodes are Ready.", state.nodes.len());
+    let nodes = state.nodes.iter().filter(|(_, node)| !node.is_ready).map(|(name, _)| name);
+    let members = state.members.values().filter(|member| !member.is_healthy()).map(|member| &member.name);
+    for name in BTreeSet::from_iter(nodes.chain(members)) {
+        errln!("warning: {name} is not healthy; `litek8s doctor` shows why");
+    }
+    let missing = missing_claims(api).await.unwrap_or_default();
+    if !missing.is_empty() {
+        errln!(
+            "warning: the data of {} is missing; `litek8s restore claim --missing` restores it",
+            missing.join(", ")
+        );
     }
 }
 

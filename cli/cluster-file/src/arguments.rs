@@ -14,6 +14,14 @@ const INSTALLER_DEFAULTS: [(Option<Role>, &str, &str); 3] = [
     (None, "manage-sysctls", "true"),
 ];
 
+/// The other names of flags, with the names that units have.
+const ALIASES: [(Role, &str, &str); 4] = [
+    (Role::Server, "kubeconfig", "write-kubeconfig"),
+    (Role::Agent, "listen", "metrics-listen"),
+    (Role::Agent, "state-dir", "data-dir"),
+    (Role::Agent, "node-dir", "data-dir"),
+];
+
 /// `server` is the machine through which it would join.
 pub(crate) fn arguments(
     situation: &Situation<'_>,
@@ -39,20 +47,22 @@ pub(crate) fn arguments(
     if install.kind == Kind::ChangeRole {
         words.push("--change-role".to_owned());
     }
+    if let Some(server) = situation.server_of(install, server) {
+        set(&mut flags, "server", situation.url_from(index, server));
+    }
     if install.kind.needs_token() {
-        set(&mut flags, "server", situation.url(server));
         set(&mut flags, "token-file", format!("{SECRETS}token"));
     } else if situation.needs_cluster_init(index, facts) {
         words.push("--cluster-init".to_owned());
-    } else if machine.role == Role::Agent && earlier.is_some_and(|it| it.address != wanted.address) {
-        set(&mut flags, "server", wanted.address.clone().unwrap_or_default());
     }
     if machine.role == Role::Server {
         let was_in_file = earlier.is_some_and(|record| record.settings.contains_key("tls-san"));
         let by_hand = service.and_then(|service| service.values("tls-san")).filter(|_| !was_in_file);
         let names = flags.entry("tls-san".to_owned()).or_insert_with(|| by_hand.cloned().unwrap_or_default());
-        if !names.contains(&situation.addresses[index]) {
-            names.push(situation.addresses[index].clone());
+        for address in wanted.address.iter().chain(&wanted.other_addresses) {
+            if !names.contains(address) {
+                names.push(address.clone());
+            }
         }
         let has_port = ["listen", "https-listen-port"].iter().any(|key| flags.contains_key(*key));
         if service.is_none() && !has_port && situation.port() != DEFAULT_PORT {
@@ -62,14 +72,16 @@ pub(crate) fn arguments(
     if let Some(address) = situation.external_address(install, facts) {
         set(&mut flags, "node-external-ip", address.to_string());
     }
+    if let Some(address) = situation.paths.node_ips.get(&index) {
+        set(&mut flags, "node-ip", address.to_string());
+    }
 
-    let removed = earlier.iter().flat_map(|record| record.settings.keys());
-    for key in removed.filter(|key| service.is_some_and(|service| service.flags.contains_key(*key))) {
-        let applies = |role: &Option<Role>| role.is_none_or(|role| role == machine.role);
-        match INSTALLER_DEFAULTS.iter().find(|(role, name, _)| applies(role) && name == key) {
-            _ if flags.contains_key(key) => {}
-            Some((_, _, default)) => set(&mut flags, key, (*default).to_owned()),
-            None => words.push(format!("--unset={key}")),
+    for key in
+        earlier.iter().flat_map(|record| record.settings.keys()).map(|key| unit_name(machine.role, key))
+    {
+        let stays = flags.keys().any(|it| unit_name(machine.role, it) == key);
+        if !stays && service.is_some_and(|service| service.flags.contains_key(key)) {
+            words.push(reset(machine.role, key));
         }
     }
     if earlier.is_some_and(|record| record.skip_checks.iter().any(|it| !machine.skip_checks.contains(it))) {
@@ -80,6 +92,28 @@ pub(crate) fn arguments(
         words.extend(values.iter().map(|value| format!("--{key}={value}")));
     }
     words
+}
+
+fn unit_name(role: Role, key: &str) -> &str {
+    ALIASES.iter().find(|(of, alias, _)| *of == role && *alias == key).map_or(key, |(_, _, name)| name)
+}
+
+/// The argument that undoes a setting.
+fn reset(role: Role, key: &str) -> String {
+    match INSTALLER_DEFAULTS.iter().find(|(of, name, _)| of.is_none_or(|of| of == role) && *name == key) {
+        Some((_, _, default)) => format!("--{key}={default}"),
+        None => format!("--unset={key}"),
+    }
+}
+
+/// The settings of a machine's former role that its new one lacks, each followed by the argument that undoes it.
+pub(crate) fn former_settings(wanted: &Record, facts: &Facts) -> Vec<String> {
+    // The installer sets these for each role, and the machine must keep its directories.
+    const OF_THE_ROLE: [&str; 5] = ["listen", "tls-san", "data-dir", "node-dir", "state-dir"];
+    let former = facts.record.iter().filter(|(record, _)| record.role != wanted.role);
+    let keys = former.flat_map(|(record, _)| record.settings.keys());
+    let keys = keys.filter(|key| !wanted.settings.contains_key(*key) && !OF_THE_ROLE.contains(&key.as_str()));
+    keys.flat_map(|key| [key.clone(), reset(wanted.role, key)]).collect()
 }
 
 /// The record while the installer runs. If it fails, the unit may have the old flags or the new ones, so this has both.

@@ -2,19 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::api::Api;
 use crate::arguments::arguments;
-use crate::file::Role;
+use crate::facts::Facts;
+use crate::file::{Machine, Role};
 use crate::host::Host;
 use crate::plan::{Install, Kind, Plan, Situation};
+use crate::release;
 use crate::survey::Survey;
 
 const INSTALL_SCRIPT: &str = include_str!("../../../install.sh");
 /// A Node stays `Ready` for up to 40 s after its machine is gone.
 const NODE_GRACE: Duration = Duration::from_secs(75);
+/// The installer also remarks on these settings of a server, but only to say that the agents need them too.
+const PER_NODE: [&str; 5] =
+    ["cluster-domain", "default-local-storage-path", "disable-kube-proxy", "disable", "no-deploy"];
 
 /// Leaves the release in each machine's cache. `reader` needs it too, to read backups.
 pub(crate) async fn upload(
@@ -72,14 +77,43 @@ pub(crate) async fn check(
         let sum = situation.release.sum(facts.architecture)?;
         words.splice(0..0, ["check_installation".to_owned(), token, sum.to_owned()]);
         host.say("checking");
-        let output = host.call(&words).await.map_err(|error| {
-            let text =
-                format!("{error:#}").replace("--skip-check CHECK", "`skipChecks: [CHECK]` in the file");
-            anyhow::anyhow!("{}", without_banner(&text))
-        })?;
+        let output = match host.call(&words).await {
+            Ok(output) => output,
+            Err(error) => return Err(explain(error, host, situation).await),
+        };
+        refuse_ignored_settings(&output, &situation.file.machines[index], facts)?;
         Ok(warnings(&output, &excused).map(|warning| format!("{}: {warning}", host.name)).collect::<Vec<_>>())
     };
     Ok(survey.on_each(&Vec::from_iter(installs.keys().copied()), check).await?.concat())
+}
+
+/// Puts a failed check into the terms of the cluster file.
+async fn explain(error: anyhow::Error, host: &Host, situation: &Situation<'_>) -> anyhow::Error {
+    let mut text = without_banner(&format!("{error:#}"))
+        .replace("--skip-check CHECK", "`skipChecks: [CHECK]` in the file");
+    if situation.release.is_this_program() && host.call(&["is_foreign"]).await.is_ok() {
+        text += &format!(
+            "\nThis program does not run there, probably because it was built for a newer C library. Build it with \
+             `make install`, or {}",
+            release::ADVICE
+        );
+    }
+    anyhow::anyhow!(text)
+}
+
+/// The daemons accept some settings of k3s that mean nothing here, and the installer lists those under a warning. They are
+/// errors in the file, unless the machine has them already, as it may from 0.4.0.
+fn refuse_ignored_settings(output: &str, machine: &Machine, facts: &Facts) -> Result<()> {
+    let remarks = output.lines().take_while(|line| !line.is_empty());
+    for (subject, advice) in remarks.filter_map(|line| line.strip_prefix("  `")?.split_once("`: ")) {
+        let key = subject.split(':').next().unwrap_or_default();
+        let earlier = facts.record.as_ref().and_then(|(record, _)| record.settings.get(key));
+        if machine.settings.get(key).is_some_and(|values| Some(values) != earlier) && !PER_NODE.contains(&key)
+        {
+            bail!("the setting `{subject}` has no effect: {advice}");
+        }
+    }
+    Ok(())
 }
 
 /// Drops the lines in which `install.sh` names the archive and the version.
@@ -94,7 +128,10 @@ fn warnings<'a>(output: &'a str, excused: &'a [&str]) -> impl Iterator<Item = St
     findings.filter(|finding| !excused.contains(&finding.split(':').next().unwrap_or_default())).map(
         |finding| {
             let mut lines = finding.lines();
-            let parts = lines.next().into_iter().chain(lines.map_while(|line| line.strip_prefix("    ")));
+            let parts = lines
+                .next()
+                .into_iter()
+                .chain(lines.map_while(|line| line.strip_prefix("  ").map(str::trim_start)));
             parts.collect::<Vec<_>>().join("; ")
         },
     )
@@ -134,6 +171,21 @@ pub(crate) async fn check_names_are_free(api: &Api, situation: &Situation<'_>, p
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::file::ClusterFile;
+    use crate::record::Record;
+
+    #[test]
+    fn a_setting_without_an_effect_is_an_error_unless_the_machine_has_it() {
+        let text = "{name: x, machines: [{name: a, ssh: a, role: server, settings: {vmodule: 2, cluster-domain: b}}]}";
+        let machine = &ClusterFile::parse(text, "".as_ref()).unwrap().machines[0];
+        let output = "litek8s 0.5.0\nwarning: these settings:\n  `cluster-domain`: only here\n  `vmodule`: use `log`\n\n";
+        let refusal = refuse_ignored_settings(output, machine, &Facts::default()).unwrap_err();
+        assert_eq!(refusal.to_string(), "the setting `vmodule` has no effect: use `log`");
+        let record = r#"{"role": "server", "archive": "", "settings": {"vmodule": ["2"]}, "skipChecks": []}"#;
+        let facts = Facts { record: Record::parse(record, |_| ""), ..Facts::default() };
+        refuse_ignored_settings(output, machine, &facts).unwrap();
+        assert!(warnings(output, &[]).next().unwrap().ends_with("only here; `vmodule`: use `log`"));
+    }
 
     #[test]
     fn warnings_keep_their_advice() {

@@ -1,9 +1,10 @@
 //! What is installed on a machine, read from its files. No litek8s needs to be installed or running for this.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail, ensure};
+use ipnet::Ipv4Net;
 use litek8s_daemon::{pki, yaml};
 use serde_json::Value;
 
@@ -20,6 +21,11 @@ pub(crate) struct Facts {
     pub(crate) machine_id: String,
     /// The IPv4 addresses on its interfaces.
     pub(crate) addresses: Vec<String>,
+    /// The source address of its default route, which a node takes as its own.
+    pub(crate) default_source: Option<Ipv4Addr>,
+    /// Its addresses on Ethernet and Wi-Fi.
+    pub(crate) lans: Vec<Ipv4Net>,
+    pub(crate) registries: RegistriesFile,
     pub(crate) has_runtime: bool,
     pub(crate) has_restic: bool,
     pub(crate) is_packaged: bool,
@@ -35,6 +41,16 @@ pub(crate) struct Facts {
     pub(crate) name: Option<String>,
     /// The CA certificates that it trusts, which identify its cluster.
     pub(crate) authorities: BTreeSet<String>,
+}
+
+/// A machine's `/etc/litek8s/registries.yaml`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum RegistriesFile {
+    #[default]
+    Missing,
+    ByHand,
+    /// Written from the cluster file, with this checksum.
+    Ours(String),
 }
 
 /// An installed unit.
@@ -79,6 +95,13 @@ impl Facts {
             architecture,
             machine_id: fact("machine-id").to_owned(),
             addresses: fact("addresses").lines().map(str::to_owned).collect(),
+            default_source: fact("default-source").parse().ok(),
+            lans: fact("lans").lines().filter_map(|line| line.parse().ok()).collect(),
+            registries: match fact("registries") {
+                "" => RegistriesFile::Missing,
+                "by-hand" => RegistriesFile::ByHand,
+                sum => RegistriesFile::Ours(sum.to_owned()),
+            },
             has_runtime: !fact("runtime").is_empty(),
             has_restic: !fact("restic").is_empty(),
             is_packaged: fact("binary") == "/usr/bin/litek8s",
@@ -127,6 +150,11 @@ impl Facts {
     /// The role of its installed unit. An agent beside a server or a witness does not count.
     pub(crate) fn role(&self) -> Option<Role> {
         self.services.keys().next().copied()
+    }
+
+    /// Whether it is a node. A server is one only if it was installed as one.
+    pub(crate) fn runs_agent(&self) -> bool {
+        self.services.contains_key(&Role::Agent) || self.server_setting("node-dir").is_some()
     }
 
     pub(crate) fn server_setting(&self, key: &str) -> Option<&str> {

@@ -1,41 +1,38 @@
-//! Reads and validates the cluster file.
+//! Reads and validates the cluster file. It opens none of the files and secrets that the cluster file refers to.
 
+mod machine;
+mod reference;
+mod registries;
+mod secret;
+mod settings;
+mod syntax;
+mod taint;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use litek8s_daemon::text;
 use litek8s_daemon::yaml::{self, null_as_default};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::signature::ReleaseKey;
+use machine::WrittenMachine;
+pub(crate) use machine::{Machine, NODE_LABEL, NODE_TAINT};
+pub(crate) use registries::{Registries, RegistryFiles};
+use secret::{Secret, WrittenSecret};
+use settings::WrittenSettings;
+pub(crate) use settings::{Settings, items, values};
+pub(crate) use syntax::{check_destination, is_node_name};
+use syntax::{locate, refuse_ambiguous_numbers, shorten};
+pub(crate) use taint::Taint;
 
 pub(crate) const DEFAULT_PATH: &str = "litek8s-cluster.yaml";
 const MAX_MACHINES: usize = 100;
-const MAX_VALUE_BYTES: usize = 4096;
-
-/// Settings that the file cannot have, and why.
-const RESERVED: [(&str, &str); 4] = [
-    (
-        "token agent-token token-file",
-        "the file holds no secrets, and machines get their tokens automatically",
-    ),
-    ("server join cluster-init", "machines are joined to the file's servers automatically"),
-    ("node-name", "use the machine's `name`"),
-    (
-        "config dry-run unset skip-check timeout change-role help",
-        "it is not a setting of a server, witness or agent",
-    ),
-];
-
-/// A daemon's flags by name. A flag that can be repeated has several values.
-pub(crate) type Settings = BTreeMap<String, Vec<String>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -75,55 +72,35 @@ impl fmt::Display for Role {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ClusterFile {
     pub(crate) name: String,
-    /// An `https://` URL or a directory.
-    pub(crate) release: String,
+    /// An `https://` URL or a directory. Without one, the running program is installed.
+    pub(crate) release: Option<String>,
     pub(crate) release_key: Option<ReleaseKey>,
     pub(crate) ssh_config: Option<PathBuf>,
     pub(crate) machines: Vec<Machine>,
+    pub(crate) registries: Option<Registries>,
+    pub(crate) secrets: Vec<Secret>,
+    /// A directory.
+    pub(crate) manifests: Option<PathBuf>,
+    /// The roles that have settings, but no machine yet.
+    pub(crate) unused_roles: Vec<Role>,
 }
-
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Machine {
-    pub(crate) name: String,
-    pub(crate) ssh: String,
-    pub(crate) jump: Option<String>,
-    pub(crate) role: Role,
-    pub(crate) address: Option<String>,
-    pub(crate) labels: BTreeMap<String, String>,
-    /// Its role's settings, overridden by its own.
-    pub(crate) settings: Settings,
-    pub(crate) skip_checks: Vec<String>,
-}
-
-type WrittenSettings = BTreeMap<String, Value>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct WrittenFile {
     name: String,
-    release: String,
+    release: Option<String>,
     release_key: Option<String>,
-    ssh_config: Option<PathBuf>,
+    ssh_config: Option<String>,
     #[serde(default, deserialize_with = "null_as_default")]
     settings: BTreeMap<Role, Option<WrittenSettings>>,
     #[serde(default, deserialize_with = "null_as_default")]
     machines: Vec<WrittenMachine>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct WrittenMachine {
-    name: String,
-    ssh: String,
-    jump: Option<String>,
-    role: Role,
-    address: Option<String>,
+    /// Untyped, because the parser's messages could quote a password.
+    registries: Option<Value>,
     #[serde(default, deserialize_with = "null_as_default")]
-    labels: BTreeMap<String, String>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    settings: WrittenSettings,
-    #[serde(default, deserialize_with = "null_as_default")]
-    skip_checks: Vec<String>,
+    secrets: Vec<WrittenSecret>,
+    manifests: Option<String>,
 }
 
 impl ClusterFile {
@@ -135,7 +112,7 @@ impl ClusterFile {
         );
         let directory = path.parent().unwrap_or(Path::new(""));
         let file = text::read(path).map_err(anyhow::Error::from).and_then(|it| Self::parse(&it, directory));
-        file.with_context(|| format!("{}", path.display()))
+        file.map_err(|error| anyhow!("{}: {}", path.display(), shorten(&format!("{error:#}"))))
     }
 
     /// Paths in the file are relative to `directory`.
@@ -150,14 +127,50 @@ impl ClusterFile {
         });
         let machines = machines.collect::<Result<Vec<_>>>()?;
         check_together(&machines)?;
-        let release = match written.release.contains("://") {
-            true => written.release,
-            false => directory.join(written.release).display().to_string(),
+        let path = |written: Option<String>| written.map(|it| locate(&it, directory)).transpose();
+        let release = match written.release {
+            Some(url) if url.contains("://") => Some(url),
+            other => path(other)?.map(|it| it.display().to_string()),
         };
-        let release_key = written.release_key.map(|key| ReleaseKey::new(&key, directory));
-        let release_key = release_key.transpose().context("releaseKey")?;
-        let ssh_config = written.ssh_config.map(|path| directory.join(path));
-        Ok(Self { name: written.name, release, release_key, ssh_config, machines })
+        let release_key = written.release_key.map(|key| match key.starts_with('~') {
+            true => locate(&key, directory).map(ReleaseKey::File),
+            false => ReleaseKey::new(&key, directory),
+        });
+        let registries = written.registries.map(|it| Registries::new(it, directory));
+        let secrets = written.secrets.into_iter().map(|it| Secret::new(it, directory));
+        let file = Self {
+            name: written.name,
+            release,
+            release_key: release_key.transpose().context("releaseKey")?,
+            ssh_config: path(written.ssh_config)?,
+            machines,
+            registries: registries.transpose()?,
+            secrets: secrets.collect::<Result<_>>()?,
+            manifests: path(written.manifests)?,
+            unused_roles: Vec::new(),
+        };
+        file.check_effects()?;
+        let roles = written.settings.iter().filter(|(_, it)| it.as_ref().is_some_and(|it| !it.is_empty()));
+        let unused =
+            roles.map(|(role, _)| *role).filter(|role| file.machines.iter().all(|it| it.role != *role));
+        Ok(Self { unused_roles: unused.collect(), ..file })
+    }
+
+    /// Refuses keys that the rest of the file leaves without an effect.
+    fn check_effects(&self) -> Result<()> {
+        ensure!(
+            self.release_key.is_none() || self.release.as_ref().is_some_and(|it| it.contains("://")),
+            "`releaseKey` has no effect, because only a `release` at a URL is checked against it: remove it"
+        );
+        let overriding = self.machines.iter().find(|it| it.setting("private-registry").is_some());
+        if let Some(machine) = overriding.filter(|_| self.registries.is_some()) {
+            bail!(
+                "`registries` has no effect on {}, whose setting `private-registry` names another file: remove one \
+                 of the two",
+                machine.name
+            );
+        }
+        Ok(())
     }
 
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
@@ -171,51 +184,6 @@ impl ClusterFile {
 
     pub(crate) fn voters(&self) -> usize {
         self.machines.iter().filter(|machine| machine.role.votes()).count()
-    }
-}
-
-impl Machine {
-    fn new(written: WrittenMachine, shared: Option<&WrittenSettings>) -> Result<Self> {
-        ensure!(
-            is_node_name(&written.name),
-            "a name has at most 63 lowercase letters, digits, `-` and `.`, and begins and ends with a letter or digit"
-        );
-        check_destination(&written.ssh).context("ssh")?;
-        for hop in written.jump.iter().flat_map(|jump| jump.split(',')) {
-            check_destination(hop).context("jump")?;
-        }
-        if let Some(address) = &written.address {
-            ensure!(written.role == Role::Server, "only a server has an `address`");
-            ensure!(
-                address.parse::<IpAddr>().is_ok() || litek8s_command::is_name(&address.to_lowercase()),
-                "address: expected an IP address or a DNS name, without a port"
-            );
-        }
-        for (key, value) in &written.labels {
-            ensure!(is_label(key, value), "`{key}: {value}` is not a valid Kubernetes label");
-        }
-        let mut settings = Settings::new();
-        for (key, value) in shared.into_iter().flatten().chain(&written.settings) {
-            settings.insert(key.clone(), setting(key, value).with_context(|| format!("settings: {key}"))?);
-        }
-        settings.retain(|_, values| !values.is_empty());
-        let WrittenMachine { name, ssh, jump, role, address, labels, mut skip_checks, .. } = written;
-        skip_checks.sort();
-        let machine = Self { name, ssh, jump, role, address, labels, settings, skip_checks };
-        ensure!(
-            machine.labels.is_empty() || machine.is_node(),
-            "only a node has labels, and this machine runs no pods"
-        );
-        Ok(machine)
-    }
-
-    /// Whether a new installation makes it a node.
-    pub(crate) fn is_node(&self) -> bool {
-        self.role != Role::Witness && self.setting("no-node") != Some("true")
-    }
-
-    pub(crate) fn setting(&self, key: &str) -> Option<&str> {
-        self.settings.get(key)?.first().map(String::as_str)
     }
 }
 
@@ -234,82 +202,5 @@ fn check_together(machines: &[Machine]) -> Result<()> {
             bail!("{other} and {name} are the same machine, {ssh}: keep one of the entries");
         }
     }
-    Ok(())
-}
-
-/// The values of a setting. There are none if it is empty, which overrides a setting of the role.
-fn setting(key: &str, value: &Value) -> Result<Vec<String>> {
-    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    ensure!(
-        key.len() > 1 && !key.starts_with('-') && key.bytes().all(is_plain),
-        "write the name of a flag without its dashes, such as `node-ip`"
-    );
-    if let Some((_, reason)) = RESERVED.iter().find(|(keys, _)| keys.split(' ').any(|it| it == key)) {
-        bail!("remove it, because {reason}");
-    }
-    let values = values(value).context("expected a value or a list of values")?;
-    ensure!(
-        values.iter().all(|it| it.len() <= MAX_VALUE_BYTES && !it.contains(char::is_control)),
-        "a value is one line of at most {MAX_VALUE_BYTES} bytes"
-    );
-    Ok(values)
-}
-
-/// A scalar or a list of scalars as text.
-pub(crate) fn values(value: &Value) -> Option<Vec<String>> {
-    let scalar = |value: &Value| match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
-    };
-    match value.as_array() {
-        Some(items) => items.iter().map(scalar).collect(),
-        None if value.is_null() => Some(Vec::new()),
-        None => Some(vec![scalar(value)?]),
-    }
-}
-
-/// YAML would turn the file mode `0644` into another number.
-fn refuse_ambiguous_numbers(text: &str) -> Result<()> {
-    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')) {
-        let code = line.split(" #").next().unwrap_or(line);
-        for value in code.split(": ").skip(1).filter_map(|rest| rest.split([',', '}']).next()).map(str::trim)
-        {
-            let is_padded = value.len() > 1 && value.starts_with('0');
-            if is_padded && value.bytes().all(|byte| byte.is_ascii_digit()) {
-                bail!("line {number}: write \"{value}\" in quotes, so that it keeps its leading zero");
-            }
-        }
-    }
-    Ok(())
-}
-
-pub(crate) fn is_node_name(name: &str) -> bool {
-    name.len() <= 63 && is_label_part(name) && !name.contains(|it: char| it == '_' || it.is_uppercase())
-}
-
-fn is_label_part(text: &str) -> bool {
-    let is_edge = |character: char| character.is_ascii_alphanumeric();
-    text.starts_with(is_edge)
-        && text.ends_with(is_edge)
-        && text.chars().all(|character| is_edge(character) || "-_.".contains(character))
-}
-
-fn is_label(key: &str, value: &str) -> bool {
-    let (prefix, name) = key.split_once('/').map_or((None, key), |(prefix, name)| (Some(prefix), name));
-    let is_short = |part: &str| part.len() <= 63 && is_label_part(part);
-    prefix.is_none_or(litek8s_command::is_name) && is_short(name) && (value.is_empty() || is_short(value))
-}
-
-/// ssh hands destinations to a shell for `ProxyJump` and `ProxyCommand`, and takes a leading dash for an option.
-pub(crate) fn check_destination(destination: &str) -> Result<()> {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "._-@:/[]".contains(character);
-    let rest = destination.strip_prefix("ssh://").unwrap_or(destination);
-    ensure!(
-        (1..=255).contains(&rest.len())
-            && rest.chars().all(is_plain)
-            && rest.split('@').all(|part| !part.is_empty() && !part.starts_with('-')),
-        "expected HOST, USER@HOST or ssh://USER@HOST:PORT; put other options into your ssh configuration"
-    );
     Ok(())
 }

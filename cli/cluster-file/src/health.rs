@@ -83,7 +83,9 @@ impl Expected {
                 self.pods.as_ref().is_some_and(|(_, uids)| uids.contains(&state::text(&metadata["uid"])));
             let is_ending =
                 metadata["deletionTimestamp"].is_string() || pod["status"]["phase"] == "Succeeded";
-            if was_ready && !is_ending && !state::is_ready(pod) {
+            // The pod of a Job ends by itself, well or badly, whatever happens to its node's daemon.
+            let is_job = matches!(pod["spec"]["restartPolicy"].as_str(), Some("Never" | "OnFailure"));
+            if was_ready && !is_ending && !is_job && !state::is_ready(pod) {
                 let [namespace, name] = ["namespace", "name"].map(|field| state::text(&metadata[field]));
                 problems.push(format!("the pod {namespace}/{name} is no longer ready"));
             }
@@ -130,12 +132,17 @@ mod tests {
             |is_ready, version: &str| Node { is_ready, version: version.to_owned(), ..Node::default() };
         let member = |live, role: &str| Member { live, role: role.to_owned(), ..Member::default() };
         let pod = |uid, phase| json!({"metadata": {"uid": uid, "namespace": "a", "name": uid}, "status": {"phase": phase}});
+        let job = |uid, phase, policy| {
+            let mut job = pod(uid, phase);
+            job["spec"] = json!({"restartPolicy": policy});
+            job
+        };
         let expected = Expected {
             members: names(&["good", "new"]),
             nodes: names(&["good", "broken"]),
             restarted: names(&["stale"]),
             version: "0.4.0".to_owned(),
-            pods: Some(("stale".to_owned(), names(&["crashed", "done", "deleted"]))),
+            pods: Some(("stale".to_owned(), names(&["crashed", "done", "deleted", "job", "retried"]))),
         };
         let members = [
             ("good", member(true, "leader")),
@@ -156,7 +163,13 @@ mod tests {
         assert_eq!(
             expected.problems(
                 &state,
-                &[pod("crashed", "Running"), pod("done", "Succeeded"), pod("never", "Pending")]
+                &[
+                    pod("crashed", "Running"),
+                    pod("done", "Succeeded"),
+                    pod("never", "Pending"),
+                    job("job", "Failed", "Never"),
+                    job("retried", "Running", "OnFailure")
+                ]
             ),
             [
                 "new is not a live voter",

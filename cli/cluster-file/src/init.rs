@@ -32,7 +32,10 @@ pub(crate) fn run(path: &Path, destinations: &[String]) -> Result<()> {
 }
 
 fn text(destinations: &[String]) -> Result<String> {
-    let release = json!(PUBLISHED.filter(|url| !url.is_empty()).unwrap_or("dist"));
+    let release = match PUBLISHED.filter(|url| !url.is_empty()) {
+        Some(url) => format!("release: {}", json!(url)),
+        None => "# release: dist".to_owned(),
+    };
     let mut text = format!(
         "\
 # The machines of a litek8s cluster. `litek8s cluster apply` makes them match this file.
@@ -41,11 +44,9 @@ fn text(destinations: &[String]) -> Result<String> {
 # The name of the cluster's kubectl context.
 name: litek8s
 
-# The release to install: its https:// URL, or a directory such as the one that `make dist` writes.
-# To upgrade, point this at a newer release and apply the file again.
-release: {release}
-# A download must be signed. If this command was not published with that release, name the publisher's key or its file.
-# releaseKey: release-key.pub
+# Without a release, the machines get the litek8s program that you run. For machines that it does not fit, name a release's
+# URL or the directory that `make dist` writes. To upgrade, use a newer program or release, and apply the file again.
+{release}
 
 # Settings for all machines of a role. The keys are the flags of `litek8s apiserver`, `agent` and `witness`.
 # settings:
@@ -53,6 +54,18 @@ release: {release}
 #     open-port: 6443/tcp,6444/tcp,51820/udp   # if the host's firewall blocks these
 #   agent:
 #     max-pods: 50
+
+# Mirrors and logins of image registries, as in registries.yaml. A secret comes from a variable or a file.
+# registries:
+#   configs:
+#     registry.example.org:
+#       auth: {{username: robot, password: {{fromEnv: REGISTRY_PASSWORD}}}}
+
+# Secrets and a directory of manifests, such as your VIP pool, to apply at the end.
+# secrets:
+#   - name: database
+#     data: {{password: {{fromFile: ~/secrets/database}}}}
+# manifests: manifests
 
 # Each machine needs systemd, and an SSH login as root or as a user who may use sudo.
 # Its role is server, agent or witness. With three servers, or two and a witness, any one of them may fail.
@@ -78,6 +91,7 @@ machines:
                 "    # jump: me@bastion           # a jump host for ssh\n",
                 "    # labels:\n",
                 "    #   topology.kubernetes.io/zone: cloud\n",
+                "    # taints: [dedicated=ingress:NoSchedule]\n",
                 "    # settings:\n",
                 "    #   node-ip: 192.0.2.10\n",
             );
@@ -142,7 +156,10 @@ mod tests {
         };
         let text: String = text(&[]).unwrap().lines().map(uncomment).collect();
         let file = ClusterFile::parse(&text, Path::new("")).unwrap();
-        assert_eq!(file.machines[0].settings.keys().collect::<Vec<_>>(), ["node-ip", "open-port"]);
+        assert_eq!(
+            file.machines[0].settings.keys().collect::<Vec<_>>(),
+            ["node-ip", "node-taint", "open-port"]
+        );
         assert_eq!(file.machines[1].setting("max-pods"), Some("50"));
     }
 

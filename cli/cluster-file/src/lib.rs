@@ -1,8 +1,8 @@
 //! `litek8s cluster`: makes the machines in one YAML file into a cluster, over the user's own `ssh`.
 //!
 //! ```text
-//! the file ─┬► survey ─► plan ─► checks on every machine ─► the owner agrees ─► steps ─► kubeconfig
-//! release ──┘  └──────────── changes nothing ────────────┘                     └ one `litek8s install` each
+//! the file ─┬► survey ─► probes ─► plan ─► checks ─► the owner agrees ─► installs ─► Nodes ─► objects ─► kubeconfig
+//! release ──┘  └──────── changes nothing ────────┘                        └ one `litek8s install` each
 //! ```
 //!
 //! There is no state on the laptop. Each run asks the machines and the cluster what they are, and `plan` decides from
@@ -19,7 +19,12 @@ mod file;
 mod health;
 mod host;
 mod init;
+mod left_out;
+mod login;
+mod nodes;
+mod objects;
 mod plan;
+mod probe;
 mod record;
 mod recovery;
 mod release;
@@ -31,6 +36,7 @@ mod state;
 mod steps;
 mod sudo;
 mod survey;
+mod tokens;
 mod upgrade_from_0_4;
 
 use std::path::PathBuf;
@@ -86,9 +92,12 @@ struct Apply {
     /// as MACHINE:/PATH
     #[arg(long, value_name = "LOCATION", requires = "recovery_file")]
     repository: Option<String>,
-    /// Install the file's release even on machines that run a newer one
+    /// Install this release even on machines that run a newer one
     #[arg(long)]
     allow_downgrade: bool,
+    /// Add this machine again after `litek8s cluster remove`; may be repeated
+    #[arg(long, value_name = "NAME")]
+    rejoin: Vec<String>,
     /// The kubeconfig that gets the cluster's context; by default the first file in KUBECONFIG, or
     /// ~/.kube/config
     #[arg(long, value_name = "FILE")]
@@ -99,7 +108,7 @@ impl Command {
     /// Runs the command until it is done, or until `interrupt`.
     ///
     /// # Errors
-    /// When the file is not valid, a check or a step fails, or a machine was left out because it is unreachable.
+    /// When the file is not valid, a check or a step fails, or a machine was left out.
     pub fn run(self, interrupt: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
         let work = async move {
             match self.action {

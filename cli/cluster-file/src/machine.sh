@@ -5,6 +5,8 @@
 run_dir=/run/litek8s-cluster
 cache_dir=/var/cache/litek8s
 record_file=/etc/litek8s/cluster-file
+registries_file=/etc/litek8s/registries.yaml
+certificates_dir=/etc/litek8s/registries
 lease_seconds=45
 
 serve() { # MARKER
@@ -44,6 +46,7 @@ lock() { # RUN NAME OWNER
         echo "held $renewed $owner"
     else
         echo "$$ $now $*" >"$run_dir/lease"
+        stop_answering
         echo taken
     fi
 }
@@ -65,6 +68,7 @@ unlock() {
     [ "$holder" = $$ ] || return 0
     # A job that is still running removes its own.
     if ! has_job; then remove_secrets; fi
+    stop_answering
     rm -f "$run_dir/lease"
 }
 
@@ -101,6 +105,14 @@ fact() { # KEY COMMAND...
 }
 
 local_addresses() { awk '/32 host/ { print previous } { previous = $2 }' /proc/net/fib_trie; }
+default_source() { ip -4 route get 192.0.2.1 | sed -n 's/.* src \([0-9.]*\).*/\1/p'; } # As the agent finds it.
+
+lans() {
+    ip -oneline -4 address show up scope global | while read -r _ link _ address _; do
+        case $link:$(cat "/sys/class/net/$link/type") in litek8s*) ;; *:1) echo "$address" ;; esac
+    done
+}
+
 runtime() { command -v crun || command -v runc; }
 configuration() { cat "/etc/litek8s/$1.yaml"; }
 
@@ -110,6 +122,9 @@ describe() {
     fact hostname uname -n
     fact machine-id cat /etc/machine-id
     fact addresses local_addresses
+    fact default-source default_source
+    fact lans lans
+    fact registries registries_sum
     fact runtime runtime
     fact restic command -v restic
     fact binary command -v litek8s
@@ -124,6 +139,90 @@ describe() {
 }
 
 read_files() { for file; do fact file cat -- "$file"; done; }
+
+# Probes. For a moment, a machine answers at the API's port with a word of its own. That tells it from any other device
+# with the same address.
+
+answer_probes() { # PORT WORD: prints `answering` if it does
+    stop_answering
+    : >"$run_dir/answering"
+    systemd-run --quiet --collect --unit=litek8s-cluster-probe --property=RuntimeMaxSec=120 \
+        systemd-socket-activate --accept --inetd --listen="$1" echo "$2" >/dev/null 2>&1 || return 0
+    for _ in $(seq 50); do
+        if connects "$1" "$2" 127.0.0.1; then echo answering && return; fi
+        systemctl is-active --quiet litek8s-cluster-probe.service || return 0
+        sleep 0.1
+    done
+}
+
+stop_answering() {
+    [ -e "$run_dir/answering" ] || return 0
+    systemctl stop litek8s-cluster-probe.service >/dev/null 2>&1 || true
+    rm -f "$run_dir/answering"
+}
+
+connects() { # PORT WORD ADDRESS: without a word, any program may answer
+    # shellcheck disable=SC2016
+    timeout 10 bash -c 'exec 3<>"/dev/tcp/$3/$1" && { [ -z "$2" ] || { read -rn 99 word <&3 && [ "$word" = "$2" ]; }; }' \
+        probe "$@" </dev/null 2>/dev/null
+}
+
+probe_address() { # PORT WORD ADDRESS: without a port, it only looks the address up
+    # Status 2 says that the name has no address. Any other failure says nothing about it.
+    if timeout 20 getent ahosts "$3" >/dev/null 2>&1 || [ $? != 2 ]; then
+        if [ -z "$1" ] || ! bash -c : 2>/dev/null; then echo untested; elif connects "$@"; then echo reached; else echo silent; fi
+    else
+        echo unresolved
+    fi
+}
+
+probe() { # PORT WORD ADDRESS...: prints each address with its result, in any order
+    port=$1 word=$2
+    shift 2
+    for address; do echo "$address $(probe_address "$port" "$word" "$address")" & done
+    wait
+}
+
+# Registries. Only a file that begins with our comment is ever removed.
+
+registries_sum() { # Prints the checksum of our file, `by-hand`, or nothing.
+    [ -e "$registries_file" ] || return 0
+    case $(head -n 1 "$registries_file") in
+    '# Written by litek8s cluster apply.'*) sha256sum <"$registries_file" | cut -d' ' -f1 ;;
+    *) echo by-hand ;;
+    esac
+}
+
+write_private() { # FILE
+    (umask 077 && mkdir -p "$(dirname "$1")" && cat >"$1.new")
+    sync "$1.new"
+}
+
+write_certificate() { # NAME
+    write_private "$certificates_dir/$1"
+    mv "$certificates_dir/$1.new" "$certificates_dir/$1"
+}
+
+write_registries() { # SUM
+    write_private "$registries_file"
+    # A connection that was lost ends the input early.
+    [ "$(sha256sum <"$registries_file.new" | cut -d' ' -f1)" = "$1" ]
+    if [ "$(registries_sum)" = by-hand ]; then cp -p "$registries_file" "$registries_file.replaced"; fi
+    mv "$registries_file.new" "$registries_file"
+    remove_unused_certificates
+}
+
+remove_registries() {
+    [ "$(registries_sum)" = by-hand ] || rm -f "$registries_file"
+    remove_unused_certificates
+}
+
+remove_unused_certificates() { # Ours are named after their checksums.
+    for file in "$certificates_dir"/*.pem; do
+        if basename "$file" | grep -qE '^[0-9a-f]{64}[.]pem$' && ! grep -qsF "$file" "$registries_file"; then rm "$file"; fi
+    done
+    rmdir "$certificates_dir" 2>/dev/null || true
+}
 
 # Transfers go in parts, so they show progress, and an upload continues where an earlier one stopped.
 
@@ -150,10 +249,20 @@ discard() { rm -f "$cache_dir/$1"; }
 
 # Installation.
 
+# Prints a directory from which programs may run. Hardened systems mount the temporary ones, or all of /var, with noexec.
+scratch_dir() {
+    for directory in /var/tmp "$cache_dir" /usr/local/bin; do
+        trial=$(mktemp "$directory/litek8s-trial.XXXXXX" 2>/dev/null) || continue
+        echo '#!/bin/sh' >"$trial" && chmod 700 "$trial" && "$trial" 2>/dev/null && rm "$trial" && break
+        rm -f "$trial"
+    done
+    echo "$directory"
+}
+
 installer() { # SUM ARGUMENTS...
     sum=$1
     shift
-    LITEK8S_SOURCE=$cache_dir/release.tar.gz LITEK8S_SHA256=$sum sh "$cache_dir/install.sh" "$@"
+    TMPDIR=$(scratch_dir) LITEK8S_SOURCE=$cache_dir/release.tar.gz LITEK8S_SHA256=$sum sh "$cache_dir/install.sh" "$@"
 }
 
 check_installation() { # TOKEN SUM ARGUMENTS...: the token is a placeholder
@@ -164,17 +273,33 @@ check_installation() { # TOKEN SUM ARGUMENTS...: the token is a placeholder
 
 # Runs the release's binary without installing it.
 unpacked() { # ARGUMENTS...
-    directory=$(mktemp -d "${TMPDIR:-/var/tmp}/litek8s-install.XXXXXX")
+    directory=$(mktemp -d "$(scratch_dir)/litek8s-install.XXXXXX")
     status=0
     tar -xzf "$cache_dir/release.tar.gz" -C "$directory" litek8s && "$directory/litek8s" "$@" || status=$?
     rm -rf "$directory"
     return $status
 }
 
+is_foreign() { # Whether the archive is whole, and its binary does not start here.
+    tar -tzf "$cache_dir/release.tar.gz" >/dev/null && ! unpacked --version
+}
+
 bring_restic() { # SUM: without arguments, install.sh installs the command and restic
     command -v restic >/dev/null && return
     (export LITEK8S_INSTALL_DIR="$cache_dir/bin" && installer "$1")
     rm -rf "${cache_dir:?}/bin"
+}
+
+# A machine that changes its role takes along the flags that both roles have, and only the installer knows which those are.
+reset_inherited() { # SUM ROLE [KEY ARGUMENT]...: passes the arguments of those keys that the unit has
+    sum=$1 role=$2 arguments=''
+    shift 2
+    while [ $# -gt 0 ]; do
+        if grep -qE -e "--$1(=|\$| )" "/etc/systemd/system/litek8s-$role.service"; then arguments="$arguments $2"; fi
+        shift 2
+    done
+    # shellcheck disable=SC2086 # No argument has a space.
+    [ -z "$arguments" ] || installer "$sum" "$role" $arguments
 }
 
 set_aside() { # ROLE DATA_DIR: for a server or witness that is no longer a member
@@ -218,5 +343,6 @@ save_snapshot() { # FILE PASSPHRASE_FILE URL TOKEN_FILE
 
 uninstall() {
     if command -v litek8s >/dev/null; then litek8s uninstall; fi
+    remove_registries
     rm -rf "$cache_dir" "$record_file"
 }

@@ -1,5 +1,6 @@
 //! Decides what `apply` does, from the file and from what the machines and the cluster have said. It has no effects.
 
+mod nodes;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -16,6 +17,7 @@ use crate::file::{ClusterFile, Machine, Role};
 use crate::record::{Progress, Record};
 use crate::release::{Release, is_before};
 use crate::state::{Member, State};
+pub(crate) use nodes::{NodeChange, RegistriesChange};
 
 /// The oldest release whose servers and agents can run in one cluster with those of later releases.
 const OLDEST_PEER: &str = "0.4.0";
@@ -27,17 +29,32 @@ const AFTER_OLDEST_PEER: &str = "0.5.0-0";
 pub(crate) struct Situation<'a> {
     pub(crate) file: &'a ClusterFile,
     pub(crate) release: &'a Release,
-    /// `None` for a machine that is unreachable.
+    /// `None` for a machine that is unreachable or left out.
     pub(crate) facts: &'a [Option<Facts>],
     pub(crate) addresses: &'a [String],
+    pub(crate) paths: &'a Paths,
+    /// The checksum of the nodes' `registries.yaml`, if the file has `registries`.
+    pub(crate) registries: Option<&'a str>,
     /// `None` if no server answers.
     pub(crate) state: Option<&'a State>,
     pub(crate) has_recovery_file: bool,
     pub(crate) allows_downgrade: bool,
 }
 
+/// Where the machines' probes have found other addresses than the expected ones.
+#[derive(Debug, Default)]
+pub(crate) struct Paths {
+    /// For a machine and a server, the address at which the machine reaches the server.
+    pub(crate) to_servers: BTreeMap<(usize, usize), String>,
+    /// For new nodes, the address at which the others reach them.
+    pub(crate) node_ips: BTreeMap<usize, Ipv4Addr>,
+    pub(crate) warnings: Vec<String>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
+    /// These come first, so that a new node can pull its first image.
+    pub(crate) registries: Vec<(usize, RegistriesChange)>,
     /// What brings the API up, if it is down. These run together, because a server is not ready without a quorum.
     pub(crate) start: Vec<Install>,
     pub(crate) takes_snapshot: bool,
@@ -45,11 +62,12 @@ pub(crate) struct Plan {
     pub(crate) in_turn: Vec<Install>,
     /// New agents, which join together.
     pub(crate) together: Vec<Install>,
-    /// Machines, with the changes to their labels.
-    pub(crate) labels: Vec<(usize, Vec<String>)>,
+    pub(crate) nodes: Vec<NodeChange>,
     /// Whether volumes are restored from their backups, and the restore of the cluster is confirmed.
     pub(crate) restores_claims: bool,
     pub(crate) confirms: bool,
+    /// The indexes of the file's objects that differ from the cluster's, each with its step. They come last.
+    pub(crate) objects: Vec<(usize, String)>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -91,15 +109,20 @@ impl Plan {
     pub(crate) fn new(situation: &Situation<'_>) -> Result<Option<Self>> {
         let mut plan = Self::default();
         for (_, machine, facts) in situation.reachable() {
-            situation.release.sum(facts.architecture).with_context(|| machine.name.clone())?;
+            nodes::check_no_node(machine, facts).with_context(|| machine.name.clone())?;
             ensure!(
                 situation.allows_downgrade
                     || facts.services.is_empty()
                     || situation.release.compare(&facts.version) != Ordering::Greater,
-                "{} runs {}, which is newer than the file's release {}. Correct `release`, or pass --allow-downgrade",
+                "{} runs {}, which is newer than {}. {}, or pass --allow-downgrade",
                 machine.name,
                 facts.version,
-                situation.release.version
+                situation.release.version,
+                if situation.release.is_this_program() {
+                    "Run a newer litek8s command"
+                } else {
+                    "Correct `release`"
+                }
             );
         }
         situation.check_no_release_is_skipped()?;
@@ -120,7 +143,8 @@ impl Plan {
             |it: &Install| it.kind == Kind::Join && !situation.role(it).votes() && !it.leaves_quorum;
         (plan.together, plan.in_turn) = installs.into_iter().partition(is_new_agent);
         plan.takes_snapshot = situation.upgrades_all_servers(&plan.in_turn);
-        plan.labels = situation.label_changes();
+        plan.nodes = nodes::changes(situation);
+        plan.registries = nodes::registries(situation);
         let is_restored = plan.start.iter().any(|it| it.kind == Kind::Restore);
         plan.confirms = is_restored
             || (situation.has_recovery_file && situation.state.is_some_and(|it| it.is_unconfirmed));
@@ -136,7 +160,11 @@ impl Plan {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.installs().next().is_none() && self.labels.is_empty() && !self.restores_claims
+        self.installs().next().is_none()
+            && self.registries.is_empty()
+            && self.nodes.is_empty()
+            && self.objects.is_empty()
+            && !self.restores_claims
     }
 
     /// Whether it only starts servers. The rest can be planned when they answer.
@@ -175,9 +203,31 @@ impl<'a> Situation<'a> {
         api::url(&self.addresses[server], self.port())
     }
 
+    /// The URL at which one machine reaches a server.
+    pub(crate) fn url_from(&self, machine: usize, server: usize) -> String {
+        api::url(
+            self.paths.to_servers.get(&(machine, server)).unwrap_or(&self.addresses[server]),
+            self.port(),
+        )
+    }
+
+    /// The server whose URL an installation passes to the machine, if any. `entry` is the server that lets machines join.
+    pub(crate) fn server_of(&self, install: &Install, entry: usize) -> Option<usize> {
+        if install.kind.needs_token() {
+            return Some(entry);
+        }
+        let first = self.file.servers().next()?;
+        let (record, _) = self.facts[install.machine].as_ref()?.record.as_ref()?;
+        let is_agent = self.role(install) == Role::Agent && record.role == Role::Agent;
+        (is_agent && record.address != Some(self.url(first))).then_some(first)
+    }
+
     /// The record that a machine has once it matches the file.
     pub(crate) fn record(&self, index: usize, facts: &Facts) -> Record {
         let machine = &self.file.machines[index];
+        let earlier = facts.record.iter().filter(|(record, _)| record.role == machine.role);
+        let found = self.paths.to_servers.iter().filter(|((_, server), _)| *server == index);
+        let others = earlier.flat_map(|(record, _)| &record.other_addresses).chain(found.map(|(_, it)| it));
         Record {
             role: machine.role,
             archive: self.release.sum(facts.architecture).unwrap_or_default().to_owned(),
@@ -188,6 +238,7 @@ impl<'a> Situation<'a> {
                 Role::Agent => self.file.servers().next().map(|first| self.url(first)),
                 Role::Witness => None,
             },
+            other_addresses: others.cloned().collect(),
             changes_role: false,
         }
     }
@@ -334,27 +385,6 @@ impl<'a> Situation<'a> {
             .filter(|(index, _, facts)| facts.data.contains(&Role::Server) && self.member(*index).is_some());
         installs.iter().any(|it| self.role(it) == Role::Server && it.replaced_version.is_some())
             && servers.all(|(_, _, facts)| self.release.compare(&facts.version).is_lt())
-    }
-
-    fn label_changes(&self) -> Vec<(usize, Vec<String>)> {
-        let changes = self.file.machines.iter().enumerate().filter_map(|(index, machine)| {
-            let node = self.state.and_then(|state| state.nodes.get(&machine.name));
-            if node.is_none() && self.facts[index].is_none() {
-                return None;
-            }
-            let is_set = |key: &String, value: &String| {
-                node.is_some_and(|it| it.labels.get(key) == Some(value) && it.managed_labels.contains(key))
-            };
-            let new = machine.labels.iter().filter(|(key, value)| !is_set(key, value));
-            let old = node
-                .iter()
-                .flat_map(|it| &it.managed_labels)
-                .filter(|key| !machine.labels.contains_key(*key));
-            let new = new.map(|(key, value)| format!("label it {key}={value}"));
-            let changes: Vec<String> = new.chain(old.map(|key| format!("remove its label {key}"))).collect();
-            (!changes.is_empty()).then_some((index, changes))
-        });
-        changes.collect()
     }
 
     /// Machines change their version one at a time, so the old and the new one must work together. A single machine may

@@ -4,6 +4,8 @@
 //! installation from a finished one. Its first line is JSON, written before the installer runs. When the installer has
 //! succeeded, a second line with the checksum of the unit is added, so a later change by hand is noticed too.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::file::{Role, Settings};
@@ -19,6 +21,9 @@ pub(crate) struct Record {
     pub(crate) skip_checks: Vec<String>,
     /// A server's own address, or the URL through which an agent joins.
     pub(crate) address: Option<String>,
+    /// A server's further addresses, which some machines use because they do not reach `address`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) other_addresses: BTreeSet<String>,
     /// Set only while a change of role is unfinished.
     #[serde(default)]
     pub(crate) changes_role: bool,

@@ -1,6 +1,9 @@
 //! The release that the file names: its version, and a verified archive for each architecture. The checksums of a
-//! download count only with their publisher's signature.
+//! download count only with their publisher's signature. If the file names no release, the running program is one.
 
+mod own;
+
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,17 +22,40 @@ const SIGNATURE: &str = "SHA256SUMS.sig";
 /// For each of those two files, which have a few kilobytes.
 const MAX_TEXT_BYTES: u64 = 1 << 20;
 const MAX_ARCHIVE_BYTES: u64 = 1_000_000_000;
-const ADVICE: &str = "set `release` to a release's https:// URL, or to the directory that `make dist` writes";
+pub(crate) const ADVICE: &str =
+    "set `release` to a release's https:// URL, or to the directory that `make dist` writes";
+
+#[derive(Debug)]
+enum Source {
+    /// A URL or a directory.
+    Location(String),
+    /// The archive of the running program.
+    Program(Vec<u8>),
+}
 
 #[derive(Debug)]
 pub(crate) struct Release {
-    location: String,
+    source: Source,
     pub(crate) version: String,
     /// The checksum of the archive for each architecture.
     sums: BTreeMap<String, String>,
 }
 
 impl Release {
+    pub(crate) async fn of_this_program() -> Result<Self> {
+        let (mut archive, mut sums) = (Vec::new(), BTreeMap::new());
+        if let Some(architecture) = own::architecture() {
+            let packed = tokio::task::spawn_blocking(|| own::pack(Path::new(own::PROGRAM))).await?;
+            archive = packed.with_context(|| format!("failed to read this program; {ADVICE}"))?;
+            sums.insert(architecture.to_owned(), sha256(&archive));
+        }
+        Ok(Self { source: Source::Program(archive), version: env!("CARGO_PKG_VERSION").to_owned(), sums })
+    }
+
+    pub(crate) fn is_this_program(&self) -> bool {
+        matches!(self.source, Source::Program(_))
+    }
+
     /// A local directory is the owner's own, and needs no signature.
     pub(crate) async fn open(location: &str, key: Option<&ReleaseKey>) -> Result<Self> {
         ensure!(
@@ -69,12 +95,22 @@ impl Release {
             bail!("{SUMS} lists both {version} and {other}, and a release has one version");
         }
         let sums = archives.iter().map(|(_, name, sum)| ((*name).to_owned(), sum.to_lowercase())).collect();
-        Ok(Self { location: location.to_owned(), version: version.to_owned(), sums })
+        Ok(Self { source: Source::Location(location.to_owned()), version: version.to_owned(), sums })
     }
 
     pub(crate) fn sum(&self, architecture: &str) -> Result<&str> {
         let sum = self.sums.get(architecture).map(String::as_str);
-        sum.with_context(|| format!("the release has no {}", self.archive_name(architecture)))
+        sum.with_context(|| match self.is_this_program() {
+            true => format!(
+                "it runs Linux on {architecture}, and this program is for {} on {}: {ADVICE}",
+                std::env::consts::OS,
+                own::architecture().unwrap_or(std::env::consts::ARCH)
+            ),
+            false => format!(
+                "the release has no {}; `make dist` says what it needs",
+                self.archive_name(architecture)
+            ),
+        })
     }
 
     fn archive_name(&self, architecture: &str) -> String {
@@ -82,17 +118,21 @@ impl Release {
     }
 
     /// Reads or downloads an archive, and verifies it.
-    pub(crate) async fn archive(&self, architecture: &str) -> Result<Vec<u8>> {
+    pub(crate) async fn archive(&self, architecture: &str) -> Result<Cow<'_, [u8]>> {
+        let location = match &self.source {
+            Source::Location(location) => location,
+            Source::Program(archive) => return self.sum(architecture).map(|_| archive.into()),
+        };
         let name = self.archive_name(architecture);
-        if is_url(&self.location) {
+        if is_url(location) {
             outln!("downloading {name}");
         }
-        let content = fetch(&self.location, &name, MAX_ARCHIVE_BYTES).await?;
+        let content = fetch(location, &name, MAX_ARCHIVE_BYTES).await?;
         ensure!(
             sha256(&content) == self.sum(architecture)?,
             "{name} does not match its checksum in {SUMS}: get the release again"
         );
-        Ok(content)
+        Ok(content.into())
     }
 
     /// How an installed version compares with this one.
@@ -169,7 +209,7 @@ mod tests {
         }
         std::fs::write(directory.path().join(SUMS), sums).unwrap();
         let release = Release::open(directory.path().to_str().unwrap(), None).await.unwrap();
-        assert_eq!(release.archive("amd64").await.unwrap(), b"whole");
+        assert_eq!(*release.archive("amd64").await.unwrap(), *b"whole");
         assert!(release.archive("arm64").await.unwrap_err().to_string().contains("does not match"));
         assert!(
             Release::open("http://example.invalid", None).await.unwrap_err().to_string().contains("forged")

@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use http::Method;
 use litek8s_cli::Consent;
 use litek8s_daemon::{errln, outln};
 use serde_json::{Value, json};
 
 use crate::api::{Api, BACKUP_CONFIG};
-use crate::context;
 use crate::file::ClusterFile;
 use crate::health::retry;
 use crate::state::{self, State};
 use crate::survey::Survey;
+use crate::{context, tokens};
 
 pub(crate) async fn run(path: &Path, name: &str, consent: Consent, kubeconfig: Option<&Path>) -> Result<()> {
     ensure!(litek8s_command::is_name(name), "{name:?} is not the name of a machine");
@@ -22,10 +22,7 @@ pub(crate) async fn run(path: &Path, name: &str, consent: Consent, kubeconfig: O
     let result = remove(&mut survey, name, consent, kubeconfig).await;
     survey.unlock().await;
     if result? && file.position(name).is_some() {
-        outln!(
-            "Delete its entry from {}, or the next `litek8s cluster apply` adds it again.",
-            path.display()
-        );
+        outln!("You can now delete its entry from {}.", path.display());
     }
     Ok(())
 }
@@ -85,6 +82,9 @@ async fn remove(
         // A pod may have begun to use a volume here since the first check.
         check(&api, &state, name).await?;
     }
+    // Neither the next `apply` nor a token that the machine still has may bring it back.
+    api.set_removed(state.removed.union(&[name.to_owned()].into())).await?;
+    tokens::delete_all(&api).await?;
     if member.is_some() {
         api.litek8s(&format!("server remove {name}")).await?;
         retry("the removal", async || {
@@ -138,12 +138,27 @@ async fn check(api: &Api, state: &State, name: &str) -> Result<()> {
         "{name} holds the only copy of these volumes: {}. {advice}",
         claims.join(", ")
     );
-    let backups = api.get(BACKUP_CONFIG).await?;
-    ensure!(
-        backups["spec"]["node"] != name,
-        "the backup repository is on {name}. Back up to another place first, with `litek8s backup init`"
-    );
-    Ok(())
+    check_backups(&api.get(BACKUP_CONFIG).await?["spec"], name)
+}
+
+/// Refuses the node that the BackupConfig names.
+fn check_backups(spec: &Value, name: &str) -> Result<()> {
+    if spec["node"] != name {
+        return Ok(());
+    }
+    let repository = state::text(&spec["repository"]);
+    let problem = match repository.starts_with('/') {
+        true => format!(
+            "the backup repository {repository} is on {name}. Copy it to the same path on another node"
+        ),
+        false => {
+            format!("{name} maintains the backup repository. Choose another node that reaches the repository")
+        }
+    };
+    bail!(
+        "{problem}, name that node in `spec.node` with `kubectl edit backupconfig default`, and then run `litek8s \
+         backup init` to update the recovery file"
+    )
 }
 
 /// A node that does not answer may have the data. A volume in the trash has been deleted by its owner.
@@ -185,4 +200,24 @@ fn needs_eviction(pod: &Value) -> bool {
     let is_daemon =
         state::items(&pod["metadata"]["ownerReferences"]).any(|owner| owner["kind"] == "DaemonSet");
     !is_daemon && pod["status"]["phase"] != "Succeeded" && pod["status"]["phase"] != "Failed"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_directory_is_said_to_be_on_the_node() {
+        let check = |repository, name| {
+            check_backups(&serde_json::json!({"repository": repository, "node": "pi"}), name)
+        };
+        assert!(
+            check("/backups", "pi")
+                .unwrap_err()
+                .to_string()
+                .starts_with("the backup repository /backups is on pi")
+        );
+        assert!(check("sftp:nas:/backups", "pi").unwrap_err().to_string().starts_with("pi maintains"));
+        assert!(check("/backups", "vm").is_ok() && check_backups(&Value::Null, "pi").is_ok());
+    }
 }

@@ -12,11 +12,11 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::login::{Ended, Login};
 use crate::ssh::{self, Route};
 use crate::sudo::{self, Passwords};
 
@@ -24,7 +24,6 @@ const SCRIPT: &str = include_str!("machine.sh");
 /// What the root shell starts with. It reads the script from standard input.
 const LOADER: &str = r#"printf '\n%s root\n' "$0"; read -r code; script=$(printf %s "$code" | base64 -d); eval "$script"; serve "$0""#;
 const MAX_REPLY_BYTES: u64 = 32 << 20;
-const MAX_ERROR_BYTES: u64 = 64 << 10;
 /// Longer work runs as a job, which is polled.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -60,17 +59,14 @@ impl Session {
         if !may_ask {
             options.extend(["-o", "BatchMode=yes"]);
         }
-        let (mut session, errors) = Self::spawn(route.command(&options).arg("sh"))?;
-        match session.greet().await {
-            Ok(is_root) => session.start(is_root, name, passwords).await.map(|()| session),
-            Err(_) => {
-                let printed = timeout(Duration::from_secs(5), errors).await.ok().and_then(Result::ok);
-                Err(route.failure(&printed.unwrap_or_default()).into())
-            }
-        }
+        let (mut session, mut login) = Self::spawn(route.command(&options).arg("sh"), name)?;
+        let is_root = session.greet(&mut login).await.map_err(|ended| route.failure(ended))?;
+        login.show();
+        session.start(&mut login, is_root, name, passwords).await?;
+        Ok(session)
     }
 
-    fn spawn(command: &mut Command) -> Result<(Self, JoinHandle<String>)> {
+    fn spawn(command: &mut Command, name: &str) -> Result<(Self, Login)> {
         command
             .env_remove(sudo::VARIABLE)
             .stdin(Stdio::piped())
@@ -85,36 +81,48 @@ impl Session {
         let marker = format!("litek8s-{}", uuid::Uuid::new_v4().simple());
         let session =
             Self { _process: process, input, output: BufReader::new(output), marker, is_idle: true };
-        Ok((session, tokio::spawn(beginning_of(errors))))
+        Ok((session, Login::new(name, errors)))
     }
 
-    /// Skips whatever the login prints. Returns whether the user is root.
-    async fn greet(&mut self) -> Result<bool> {
-        self.send(format!("printf '\\n%s %s\\n' {} \"$(id -u)\"\n", self.marker).as_bytes()).await?;
-        Ok(self.until_marker(&mut String::new()).await? == "0")
+    /// Waits for the machine's shell. Returns whether the user is root.
+    async fn greet(&mut self, login: &mut Login) -> Result<bool, Ended> {
+        // If ssh has ended already, its output says why.
+        let _ = self.send(format!("printf '\\n%s %s\\n' {} \"$(id -u)\"\n", self.marker).as_bytes()).await;
+        Ok(login.until(&mut self.output, &self.marker).await? == "0")
     }
 
-    async fn start(&mut self, is_root: bool, name: &str, passwords: &Passwords) -> Result<()> {
+    async fn start(
+        &mut self,
+        login: &mut Login,
+        is_root: bool,
+        name: &str,
+        passwords: &Passwords,
+    ) -> Result<()> {
         // The password is sent only in answer to this prompt. Otherwise the shell would read it.
         let sudo = join(&["sudo", "-S", "-p", &format!("\n{} password\n", self.marker)])?;
         let sudo = if is_root { "" } else { &sudo };
         let shell = join(&["sh", "-c", LOADER, &self.marker])?;
         self.send(format!("exec 2>&1; exec {sudo} {shell}\n").as_bytes()).await?;
         for refused in 0.. {
-            let mut printed = String::new();
-            match self.until_marker(&mut printed).await.as_deref() {
-                Ok("password") => self.send(passwords.next(name, refused).await?.as_bytes()).await?,
+            match login.until(&mut self.output, &self.marker).await {
+                Ok(word) if word == "password" => {
+                    self.send(passwords.next(name, refused).await?.as_bytes()).await?
+                }
                 Ok(_) => break,
-                Err(_) => bail!(
-                    "failed to become root ({}): log in as root, or as a user who may use sudo",
-                    printed.trim().lines().next_back().unwrap_or("sudo ended without a message")
-                ),
+                Err(Ended { reason, mut unshown, .. }) => {
+                    unshown.push(reason);
+                    bail!(
+                        "failed to become root: log in as root, or as a user who may use sudo\n{}",
+                        unshown.join("\n")
+                    )
+                }
             }
         }
         // A checkout on Windows may have other line endings.
         self.send((BASE64_STANDARD.encode(SCRIPT.replace('\r', "")) + "\n").as_bytes()).await?;
         let mut printed = String::new();
-        let started = self.until_marker(&mut printed).await;
+        let started = read_until(&mut self.output, &self.marker, &mut printed);
+        let started = timeout(REPLY_TIMEOUT, started).await.map_err(|_| Lost)?;
         started.map(drop).map_err(|_| anyhow!("its shell cannot run our commands: {}", printed.trim()))
     }
 
@@ -146,10 +154,6 @@ impl Session {
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         write(&mut self.input, bytes).await
     }
-
-    async fn until_marker(&mut self, printed: &mut String) -> Result<String> {
-        read_until(&mut self.output, &self.marker, printed).await
-    }
 }
 
 async fn write(input: &mut ChildStdin, bytes: &[u8]) -> Result<()> {
@@ -177,14 +181,6 @@ async fn read_until(
     }
 }
 
-/// Reads a stream to its end, so that its writer never blocks, and returns the beginning.
-async fn beginning_of(mut stream: impl AsyncRead + Unpin) -> String {
-    let mut bytes = Vec::new();
-    let _ = (&mut stream).take(MAX_ERROR_BYTES).read_to_end(&mut bytes).await;
-    let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 /// A command for a POSIX shell, with exactly these words. It fails if one has a NUL byte.
 pub(crate) fn join(words: &[impl AsRef<str>]) -> Result<String> {
     Ok(shlex::try_join(words.iter().map(AsRef::as_ref))?)
@@ -196,9 +192,10 @@ mod tests {
 
     async fn local() -> Session {
         let login = "echo 'Welcome to this machine'; printf 'no line break'; exec sh";
-        let (mut session, _) = Session::spawn(Command::new("sh").args(["-c", login])).unwrap();
-        session.greet().await.unwrap();
-        session.start(true, "local", &Passwords::new()).await.unwrap();
+        let (mut session, mut login) =
+            Session::spawn(Command::new("sh").args(["-c", login]), "local").unwrap();
+        session.greet(&mut login).await.unwrap();
+        session.start(&mut login, true, "local", &Passwords::new()).await.unwrap();
         session
     }
 

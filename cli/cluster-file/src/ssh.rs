@@ -1,16 +1,21 @@
-//! Command lines for the user's own `ssh`, and what its failures mean.
+//! Command lines for the user's own `ssh`, and the advice for its failures.
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
 use crate::file::{ClusterFile, Machine};
+use crate::login::Ended;
 
-/// A dead connection is noticed after a minute. Nothing of the user's is forwarded to the machine.
+/// A dead connection is noticed after a minute. Nothing of the user's is forwarded to the machine. A lower log level
+/// would hide banners, and why a connection failed.
 const OPTIONS: &str = "-T -a -x -o ConnectTimeout=15 -o ServerAliveInterval=10 -o ServerAliveCountMax=6 \
-                       -o RemoteCommand=none";
+                       -o RemoteCommand=none -o LogLevel=INFO";
+/// That of [`OPTIONS`], less a margin for timers that are not exact.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(14);
 pub(crate) const NOT_INSTALLED: &str = "failed to run ssh: install OpenSSH's client";
 
 /// The way to one machine.
@@ -83,56 +88,35 @@ impl Route {
         command
     }
 
-    /// Interprets what ssh printed before it gave up.
-    pub(crate) fn failure(&self, printed: &str) -> Failure {
-        let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
-        let reason = lines.clone().find(|line| UNREACHABLE.iter().any(|words| line.contains(words)));
-        let last = lines.next_back().unwrap_or("ssh ended without a message");
-        let try_it = format!("check that `ssh {}` works", self.destination);
-        if printed.contains("IDENTIFICATION HAS CHANGED") {
-            // The key may be a jump host's.
-            let named = printed.split("Host key for ").nth(1).and_then(|rest| rest.split(' ').next());
-            let name = named.unwrap_or(&self.key_name);
-            let quote = if name.contains('[') { "\"" } else { "" };
-            Failure::Refused(format!(
-                "the SSH host key of {name} has changed. If you reinstalled that machine, run `ssh-keygen -R \
-                 {quote}{name}{quote}` and try again. Otherwise someone may be intercepting the connection"
-            ))
-        } else if printed.contains("Host key verification failed") {
-            Failure::NeedsTerminal(format!(
-                "ssh does not know this machine's host key: run `ssh {}` once, and accept the key",
-                self.destination
-            ))
-        } else if printed.contains("Permission denied (") {
-            Failure::NeedsTerminal(format!("ssh could not log in ({last}): {try_it}"))
-        } else if let Some(reason) = reason {
-            Failure::Unreachable(reason.trim_start_matches("ssh: ").to_owned())
-        } else {
-            Failure::Refused(format!("{last}: {try_it}"))
+    /// Adds advice to a failed login. Whatever ssh has printed, the run treats the machine in the same way.
+    pub(crate) fn failure(&self, ended: Ended) -> Failure {
+        // The key may be a jump host's.
+        let changed =
+            ended.earlier.iter().find_map(|line| line.strip_prefix("Host key for ")?.split(' ').next());
+        let advice = match changed {
+            Some(name) => format!(
+                "If you reinstalled that machine, run `ssh-keygen -R \"{name}\"`. Otherwise someone may be \
+                 intercepting the connection"
+            ),
+            None => format!("Check that `ssh {}` gives you a shell", self.destination),
+        };
+        Failure {
+            message: format!("{}. {advice}", ended.reason.trim_end_matches('.')),
+            earlier_lines: ended.unshown,
+            has_timed_out: ended.waited >= CONNECT_TIMEOUT,
         }
     }
 }
 
-/// How ssh reports a machine that is off or out of reach, directly or behind a jump host.
-const UNREACHABLE: [&str; 5] = [
-    "connect to host",
-    "Could not resolve hostname",
-    "connect failed",
-    "timed out",
-    "kex_exchange_identification",
-];
-
-/// Why there is no session with a machine.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
-    /// The run goes on without the machine.
-    #[error("{0}")]
-    Unreachable(String),
-    /// It may work if ssh can ask the user.
-    #[error("{0}")]
-    NeedsTerminal(String),
-    #[error("{0}")]
-    Refused(String),
+/// Why there is no session with a machine. The run goes on without it.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Failure {
+    message: String,
+    /// What was printed before the message, and has not been shown.
+    pub(crate) earlier_lines: Vec<String>,
+    /// Otherwise the login may work if ssh can ask the user.
+    pub(crate) has_timed_out: bool,
 }
 
 #[cfg(test)]
@@ -163,22 +147,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_machine_that_does_not_answer_counts_as_switched_off() {
+    async fn a_failure_quotes_ssh_and_says_what_to_do() {
         let (_, route) = routes().await;
-        for printed in [
-            "ssh: connect to host 192.0.2.7 port 2222: No route to host\r\n",
-            "channel 0: open failed: connect failed: Connection refused\nstdio forwarding failed\n",
-            "Connection timed out during banner exchange\n",
-        ] {
-            assert!(matches!(route.failure(printed), Failure::Unreachable(_)), "{printed}");
-        }
-        let changed = "@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\nHost key for bastion has changed and \
-                       you have requested strict checking.\nHost key verification failed.\nkex_exchange_identification: x";
-        assert!(
-            matches!(route.failure(changed), Failure::Refused(text) if text.contains("ssh-keygen -R bastion`"))
-        );
-        let denied =
-            "me@bastion: Permission denied (publickey).\nkex_exchange_identification: Connection closed";
-        assert!(matches!(route.failure(denied), Failure::NeedsTerminal(_)));
+        let failure = |earlier: &str, seconds| {
+            let (reason, earlier) = ("It failed.".to_owned(), vec![earlier.to_owned()]);
+            route.failure(Ended {
+                reason,
+                unshown: Vec::new(),
+                earlier,
+                waited: Duration::from_secs(seconds),
+            })
+        };
+        assert_eq!(failure("", 0).to_string(), "It failed. Check that `ssh pi` gives you a shell");
+        assert!(failure("Host key for bastion has changed", 0).to_string().contains("-R \"bastion\"`"));
+        assert_eq!([1, 15].map(|seconds| failure("", seconds).has_timed_out), [false, true]);
     }
 }

@@ -1,24 +1,24 @@
 //! Carries out a plan. It checks the cluster's health after each step, and stops at the first failure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
-use http::Method;
 use litek8s_daemon::outln;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::api::{self, Api};
-use crate::arguments::{arguments, unfinished_record};
+use crate::arguments::{arguments, former_settings, unfinished_record};
 use crate::facts::Facts;
-use crate::file::Role;
+use crate::file::{RegistryFiles, Role};
 use crate::health::{Expected, retry};
 use crate::host::Host;
-use crate::plan::{Install, Kind, Plan, Situation};
+use crate::objects::Objects;
+use crate::plan::{Install, Kind, Plan, RegistriesChange, Situation};
 use crate::recovery::Recovery;
 use crate::session::{Lost, join};
-use crate::state::FIELD_MANAGER;
 use crate::survey::Survey;
+use crate::{nodes, tokens};
 
 pub(crate) struct Steps<'a, 'f> {
     pub(crate) survey: &'a mut Survey<'f>,
@@ -26,11 +26,14 @@ pub(crate) struct Steps<'a, 'f> {
     pub(crate) situation: Situation<'a>,
     pub(crate) plan: &'a Plan,
     pub(crate) recovery: Option<&'a Recovery>,
+    pub(crate) registries: Option<&'a RegistryFiles>,
+    pub(crate) objects: &'a Objects,
 }
 
 impl Steps<'_, '_> {
     /// `api` is `None` if the plan begins by starting the API.
     pub(crate) async fn run(mut self, api: Option<Api>) -> Result<Api> {
+        self.write_registries().await?;
         let mut api = match api {
             Some(api) => api,
             None => self.start().await?,
@@ -44,7 +47,10 @@ impl Steps<'_, '_> {
             done.map_err(|error| self.with_way_back(error, install, snapshot.as_deref()))?;
         }
         self.join_agents(&api).await?;
-        self.label(&api).await?;
+        if self.plan.installs().any(|it| it.kind.needs_token() && !self.situation.role(it).votes()) {
+            tokens::delete_all(&api).await?;
+        }
+        self.change_nodes(&api).await?;
         if let Some(recovery) = self.recovery.filter(|_| self.plan.restores_claims) {
             recovery.restore_claims(&api, self.situation.file).await?;
         }
@@ -53,6 +59,8 @@ impl Steps<'_, '_> {
             reply.errors.lines().for_each(|warning| outln!("{warning}"));
             outln!("confirmed the restore; backups resume");
         }
+        // After the volumes have been restored, so that no application starts on an empty one.
+        self.objects.apply(&api, self.plan).await?;
         Ok(api)
     }
 
@@ -114,10 +122,7 @@ impl Steps<'_, '_> {
         if machine.role.votes() {
             expected.members.insert(machine.name.clone());
         }
-        // A server is a node only if it was installed as one.
-        let runs_agent =
-            |it: &Facts| it.services.contains_key(&Role::Agent) || it.server_setting("node-dir").is_some();
-        if machine.role == Role::Agent || facts.is_some_and(runs_agent) {
+        if machine.role == Role::Agent || facts.is_some_and(Facts::runs_agent) {
             expected.restarted.insert(machine.name.clone());
         }
         expected.version.clone_from(&self.situation.release.version);
@@ -126,7 +131,7 @@ impl Steps<'_, '_> {
     /// The machines all have the same role if they need a token.
     async fn install_together(&self, installs: &[Install], api: Option<&Api>) -> Result<()> {
         let token = match api.zip(installs.iter().find(|install| install.kind.needs_token())) {
-            Some((api, install)) => Some(token(api, self.situation.role(install)).await?),
+            Some((api, install)) => Some(tokens::for_role(api, self.situation.role(install)).await?),
             None => None,
         };
         let indexes: Vec<usize> = installs.iter().map(|install| install.machine).collect();
@@ -167,6 +172,11 @@ impl Steps<'_, '_> {
             commands.push(join(&["set_aside", role.name(), directory])?);
         }
         commands.push(join(&[&installer[..], &arguments(&self.situation, install, facts, server)].concat())?);
+        let former = former_settings(&record, facts);
+        if !former.is_empty() {
+            let function = ["reset_inherited".to_owned(), record.archive.clone(), role.to_string()];
+            commands.push(join(&[&function[..], &former].concat())?);
+        }
         // An agent beside a server or witness shares its binary, and so must be restarted with it.
         if role.votes() && install.kind == Kind::Update && facts.services.contains_key(&Role::Agent) {
             commands.push(join(&[&installer[..], &[Role::Agent.to_string()]].concat())?);
@@ -175,25 +185,25 @@ impl Steps<'_, '_> {
         Ok(commands)
     }
 
-    async fn label(&self, api: &Api) -> Result<()> {
-        if self.plan.labels.is_empty() {
-            return Ok(());
-        }
-        let state = api.state().await?;
-        for (index, changes) in &self.plan.labels {
-            let (name, labels) =
-                (&self.situation.file.machines[*index].name, &self.situation.file.machines[*index].labels);
-            let node = state
-                .nodes
-                .get(name)
-                .with_context(|| format!("{name} is not a node, so it cannot have labels"))?;
-            // With the UID, this cannot create a Node that has just been deleted.
-            let object = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "uid": node.uid, "labels": labels}});
-            let path = format!("/api/v1/nodes/{name}?fieldManager={FIELD_MANAGER}&force=true");
-            let applied =
-                api.request(Method::PATCH, &path, Some(("application/apply-patch+yaml", &object))).await;
-            applied.with_context(|| format!("failed to label {name}"))?;
-            outln!("{name}: {}", changes.join("; "));
+    async fn write_registries(&self) -> Result<()> {
+        let changes = BTreeMap::from_iter(self.plan.registries.iter().copied());
+        let write = async |index: usize, host: &Host| {
+            host.say(changes[&index].reason());
+            nodes::write_registries(
+                host,
+                self.registries.filter(|_| changes[&index] != RegistriesChange::Remove),
+            )
+            .await
+        };
+        self.survey.on_each(&Vec::from_iter(changes.keys().copied()), write).await.map(drop)
+    }
+
+    async fn change_nodes(&self, api: &Api) -> Result<()> {
+        for change in &self.plan.nodes {
+            let machine = &self.situation.file.machines[change.machine];
+            let changed = nodes::change(api, machine, change).await;
+            changed.with_context(|| format!("{}: failed to set its labels and taints", machine.name))?;
+            outln!("{}: {}", machine.name, change.reasons.join("; "));
         }
         Ok(())
     }
@@ -210,7 +220,7 @@ impl Steps<'_, '_> {
         let older = older.find(|it| !it.is_empty() && self.situation.release.compare(it).is_lt());
         let Some(version) = older.filter(|_| install.kind == Kind::Update) else { return error };
         let mut text = format!(
-            "{error:#}\nThe upgrade stopped here. To go back, set `release` to that of {version} again, and run \
+            "{error:#}\nThe upgrade stopped here. To go back, set `release` to that of {version}, and run \
              `litek8s cluster apply --allow-downgrade`."
         );
         if self.situation.role(install) == Role::Server {
@@ -241,17 +251,6 @@ async fn save_snapshot(api: &Api) -> Result<String> {
         .with_context(|| format!("{}: failed to take a snapshot, so nothing was upgraded", api.host.name))?;
     api.host.say(format_args!("saved a snapshot of the cluster as {file}"));
     Ok(format!("{}:{file}", api.host.name))
-}
-
-/// An agent gets a token that expires, so that its disk cannot let other machines join later.
-async fn token(api: &Api, role: Role) -> Result<String> {
-    if !role.votes() {
-        return Ok(api.litek8s("token create --ttl=1h --description=cluster-apply").await?.output);
-    }
-    let path = api.facts.server_file("server-token-file", "server-token");
-    let [token] = api.host.read([&path]).await?;
-    ensure!(!token.is_empty(), "{} has no {path}", api.host.name);
-    Ok(token)
 }
 
 /// Lets a new key join under a Node's name, as `litek8s restore cluster --lost` does. The Node keeps its labels and pods.

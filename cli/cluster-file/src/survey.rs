@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, stream};
-use litek8s_daemon::outln;
+use litek8s_daemon::{errln, outln};
 
 use crate::api::Api;
 use crate::facts::Facts;
@@ -71,7 +71,7 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Fails if a machine refuses us or does not belong here, but not if one is switched off.
+    /// Fails if a machine does not belong here or refuses root, but not if ssh cannot log in to one.
     pub(crate) async fn take(&mut self) -> Result<Running> {
         let count = self.routes.len();
         outln!("Connecting to {count} machine{}", if count == 1 { "" } else { "s" });
@@ -80,9 +80,12 @@ impl<'a> Survey<'a> {
         if let Ok((api, state)) = &running {
             self.reach_through(api, state).await?;
         }
-        let is_refusal = |(_, failure): &(&usize, &Failure)| !matches!(failure, Failure::Unreachable(_));
-        let refusals = self.unreachable.iter().filter(is_refusal);
-        self.fail_on(refusals.map(|(&index, failure)| (index, anyhow!("{failure}"))))?;
+        for (&index, failure) in &self.unreachable {
+            failure
+                .earlier_lines
+                .iter()
+                .for_each(|line| errln!("{}: {line}", self.file.machines[index].name));
+        }
         self.check_identities(running.as_ref().ok().map(|(api, state)| (api.index, state)))?;
         Ok(running)
     }
@@ -101,8 +104,8 @@ impl<'a> Survey<'a> {
         let mut attempts = Vec::new();
         let tried = stream::iter(together).map(|it| open(it, false)).buffer_unordered(LOGINS_AT_ONCE);
         for (index, route, session) in tried.collect::<Vec<_>>().await {
-            match session.as_ref().err().and_then(anyhow::Error::downcast_ref) {
-                Some(Failure::NeedsTerminal(_)) if is_terminal => in_turn.push((index, route)),
+            match session.as_ref().err().and_then(anyhow::Error::downcast_ref::<Failure>) {
+                Some(failure) if is_terminal && !failure.has_timed_out => in_turn.push((index, route)),
                 _ => attempts.push((index, route, session)),
             }
         }

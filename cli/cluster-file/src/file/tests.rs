@@ -52,7 +52,7 @@ fn a_machine_has_the_settings_of_its_role_unless_it_overrides_them() {
     assert_eq!(settings(0), serde_json::json!({"write-kubeconfig-mode": ["0640"]}));
     assert_eq!(settings(1), serde_json::json!({"dns": ["false"], "max-pods": ["50"]}));
     assert_eq!(file.machines[0].labels["gpu"], "true");
-    assert_eq!(Path::new(&file.release), Path::new("clusters/dist"));
+    assert_eq!(Path::new(&file.release.unwrap()), Path::new("clusters/dist"));
 }
 
 #[test]
@@ -97,6 +97,25 @@ fn a_mistake_is_named_with_its_place() {
         ("dns: false", "--dns: false", &["without its dashes"]),
         ("dns: false", "dns: {on: false}", &["machine pi: settings: dns", "list of values"]),
         ("dns: false", "dns: false\n      dns: true", &["dns"]),
+        ("ssh: pi", "ssh: pi\n    taints: [gpu]", &["machine pi", "KEY[=VALUE]:EFFECT"]),
+        (
+            "ssh: pi",
+            "ssh: pi\n    taints: ['a b:NoSchedule']",
+            &["machine pi", "valid as a Kubernetes label"],
+        ),
+        ("ssh: pi", "ssh: pi\n    taints: [a=1:NoSchedule, a:NoSchedule]", &["same key and effect"]),
+        ("write-kubeconfig-mode: '0640'", "node-label: zone=home", &["the label zone has two values"]),
+        ("write-kubeconfig-mode: '0640'", "no-node: true", &["only a node has labels"]),
+        ("write-kubeconfig-mode: '0640'", "no-node: yes please", &["expected true or false"]),
+        ("dns: false", "no-node: false", &["only a server"]),
+        ("release: dist", "releaseKey: key.pub", &["`releaseKey` has no effect"]),
+        (
+            "release: dist",
+            "registries: {mirrors: {a: {endpoints: [b]}}}",
+            &["registries: mirrors: a", "`endpoints`"],
+        ),
+        ("release: dist", "registries: {mirrors: {a: {endpoint: b}}}", &["a list of URLs"]),
+        ("dns: false", "private-registry: /a\nregistries: {configs: {}}", &["no effect on pi"]),
         ("dns: false", "dns: \"a\\nb\"", &["one line"]),
     ] {
         let error = error(from, to);
@@ -105,9 +124,85 @@ fn a_mistake_is_named_with_its_place() {
 }
 
 #[test]
-fn a_token_is_refused_without_repeating_it() {
-    let error = error("dns: false", "token: hunter2hunter2");
-    assert!(error.contains("no secrets") && !error.contains("hunter2"), "{error}");
+fn a_secret_is_refused_without_repeating_it() {
+    for (text, words) in [
+        ("token: hunter2", "no secrets"),
+        (
+            "dns: false\nregistries: {configs: {a: {auth: {password: hunter2}}}}",
+            "configs: a: auth: password: the file",
+        ),
+        ("dns: false\nregistries: {configs: {a: {auth: {'password:hunter2': }}}}", "unknown key"),
+        ("dns: false\nregistries: {configs: {a: {auth: hunter2}}}", "expected keys"),
+        ("dns: false\nregistries: {mirrors: {a: {endpoint: ['https://me:hunter2@b']}}}", "no secrets"),
+        ("dns: false\nsecrets: [{name: a, data: {key: hunter2}}]", "the secret default/a: key: the file"),
+        ("dns: false\nsecrets: [{name: a, data: {key: {fromEnv: hunter2!}}}]", "fromEnv: VARIABLE"),
+        ("dns: false\nsecrets: [{name: a, data: hunter2}]", "expected keys"),
+    ] {
+        let error = error("dns: false", text);
+        assert!(error.contains(words) && !error.contains("hunter2"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn labels_and_taints_come_from_their_keys_and_from_settings() {
+    let keys = "labels:\n      node-role.kubernetes.io/edge:\n    taints: [a=b:NoExecute]\n    settings:\n      \
+                node-taint: c:NoSchedule\n      node-label: d=e,f=";
+    let text = FILE.replace("settings:\n      node-label:", keys);
+    let pi = ClusterFile::parse(&text, Path::new("")).unwrap().machines.remove(1);
+    let labels = serde_json::json!({"node-role.kubernetes.io/edge": "", "d": "e", "f": ""});
+    assert_eq!(serde_json::json!(pi.labels), labels);
+    assert_eq!(Vec::from_iter(pi.taints.iter().map(Taint::to_string)), ["a=b:NoExecute", "c:NoSchedule"]);
+    assert_eq!(pi.settings[NODE_TAINT], ["c:NoSchedule", "a=b:NoExecute"]);
+}
+
+#[test]
+fn a_path_may_begin_with_the_home_directory() {
+    let keys = "release: ~/dist\nsshConfig: ~/.ssh/lab\nmanifests: ~apps";
+    let file = ClusterFile::parse(&FILE.replace("release: dist", keys), Path::new("lab")).unwrap();
+    let home = litek8s_daemon::platform::home_directory().unwrap();
+    assert_eq!(Path::new(&file.release.unwrap()), home.join("dist"));
+    assert_eq!([file.ssh_config, file.manifests], [Some(home.join(".ssh/lab")), Some("lab/~apps".into())]);
+}
+
+#[test]
+fn the_nodes_get_the_registries_with_their_credentials_and_certificates() {
+    let directory = tempfile::tempdir().unwrap();
+    let keys = "registries: {mirrors: {docker.io: {endpoint: ['https://a'], rewrite: {'^b': c}}}, configs: {a: {
+        auth: {username: me, password: {fromFile: password}}, tls: {ca_file: ca.crt, insecure_skip_verify: false}}}}";
+    let registries =
+        ClusterFile::parse(&FILE.replace("release: dist", keys), directory.path()).unwrap().registries;
+    let read = || registries.as_ref().unwrap().read();
+    assert!(
+        format!("{:#}", read().err().unwrap()).starts_with("registries: configs: a: auth: password: failed")
+    );
+    std::fs::write(directory.path().join("password"), "\"it's\" \r\n").unwrap();
+    std::fs::write(directory.path().join("ca.crt"), "first").unwrap();
+    let files = read().unwrap();
+    let written: Value = yaml::parse(&files.configuration).unwrap().unwrap();
+    assert_eq!(
+        written["configs"]["a"]["auth"],
+        serde_json::json!({"username": "me", "password": "\"it's\" "})
+    );
+    let (name, content) = files.certificates.first_key_value().unwrap();
+    assert_eq!(written["configs"]["a"]["tls"]["ca_file"], format!("/etc/litek8s/registries/{name}"));
+    assert_eq!(content, b"first");
+    std::fs::write(directory.path().join("ca.crt"), "second").unwrap();
+    assert_ne!(read().unwrap().sum(), files.sum());
+}
+
+#[test]
+fn a_message_stays_short_however_long_a_value_is() {
+    let (file, long) = (tempfile::NamedTempFile::new().unwrap(), "ä".repeat(400_000));
+    for (from, to, words) in [
+        ("name: pi", format!("name: {long}"), "at most 63"),
+        ("role: agent", format!("role: {long}"), "witness"),
+        ("zone: cloud", format!("zone: {long}"), "not a valid Kubernetes label"),
+        ("# Grüße", format!("# {long}{long}"), "larger than 1 MiB"),
+    ] {
+        std::fs::write(&file, FILE.replace(from, &to)).unwrap();
+        let error = format!("{:#}", ClusterFile::read(file.path()).unwrap_err());
+        assert!(error.len() < 1000 && error.contains(words), "{from}: {error:.2000}");
+    }
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::*;
-use crate::arguments::{arguments, unfinished_record};
-use crate::facts::Service;
+use crate::arguments::{arguments, former_settings, unfinished_record};
+use crate::facts::{RegistriesFile, Service};
 use crate::release::sha256;
 use crate::state::Node;
 
@@ -14,6 +14,8 @@ struct World {
     release: Release,
     facts: Vec<Option<Facts>>,
     addresses: Vec<String>,
+    paths: Paths,
+    registries: Option<&'static str>,
     state: Option<State>,
     has_recovery_file: bool,
 }
@@ -44,6 +46,8 @@ impl World {
             release: release("0.4.0"),
             facts: vec![empty(); 5],
             addresses: (1..=5).map(|number| format!("10.0.0.{number}")).collect(),
+            paths: Paths::default(),
+            registries: None,
             state: None,
             has_recovery_file: false,
         }
@@ -80,7 +84,14 @@ impl World {
                     (machine.labels.clone(), machine.labels.keys().cloned().collect());
                 state.nodes.insert(
                     machine.name.clone(),
-                    Node { is_ready: true, labels, managed_labels, ..Node::default() },
+                    Node {
+                        is_ready: true,
+                        labels,
+                        managed_labels,
+                        taints: machine.taints.clone(),
+                        managed_taints: machine.taints.clone(),
+                        ..Node::default()
+                    },
                 );
             }
             let mut facts = empty().unwrap();
@@ -101,12 +112,14 @@ impl World {
     }
 
     fn situation(&self) -> Situation<'_> {
-        let Self { file, release, facts, addresses, state, has_recovery_file } = self;
+        let Self { file, release, facts, addresses, paths, registries, state, has_recovery_file } = self;
         Situation {
             file,
             release,
             facts,
             addresses,
+            paths,
+            registries: *registries,
             state: state.as_ref(),
             has_recovery_file: *has_recovery_file,
             allows_downgrade: false,
@@ -250,7 +263,7 @@ fn a_setting_that_leaves_the_file_leaves_the_machine() {
     ];
     assert_eq!(world.steps(), steps);
     let expected = [
-        "server --unset=max-pods --dns=false --listen=0.0.0.0:6443 --tls-san=10.0.0.1",
+        "server --listen=0.0.0.0:6443 --unset=max-pods --dns=false --tls-san=10.0.0.1",
         "agent --unset=skip-check",
     ];
     assert_eq!(world.arguments(), expected);
@@ -356,4 +369,90 @@ fn a_public_address_that_is_on_no_interface_is_announced() {
     world.facts(0).addresses = vec!["172.31.0.9".into()];
     assert!(world.arguments()[0].contains("--node-external-ip=203.0.113.5"));
     assert!(world.steps()[0].contains("use 203.0.113.5"));
+}
+
+#[test]
+fn a_taint_reaches_a_new_node_by_its_flag_and_an_existing_one_through_the_api() {
+    let tainted = ["server, taints: [a=b:NoSchedule]"];
+    assert!(World::empty(&tainted).arguments()[0].contains("--node-taint=a=b:NoSchedule"));
+    assert!(World::installed(&tainted).plan().is_empty());
+    let by_setting =
+        World::installed(&["server"]).editing(&["server, settings: {node-taint: 'c:NoExecute'}"]);
+    assert_eq!(by_setting.steps(), ["a: set node-taint to c:NoExecute", "a: taint it c:NoExecute"]);
+    let removed = World::installed(&tainted).editing(&["server"]);
+    assert_eq!(removed.steps(), ["a: unset node-taint", "a: remove its taint a=b:NoSchedule"]);
+}
+
+#[test]
+fn what_the_flags_of_0_4_0_have_put_on_a_node_leaves_with_them() {
+    let mut world = World::installed(&["server, settings: {node-label: a=b, node-taint: 'c:NoSchedule'}"]);
+    let node = world.state.as_mut().unwrap().nodes.get_mut("a").unwrap();
+    (node.managed_labels, node.managed_taints) = Default::default();
+    assert_eq!(world.editing(&["server"]).steps()[1], "a: remove its label a; remove its taint c:NoSchedule");
+}
+
+#[test]
+fn a_setting_leaves_under_any_name_and_with_its_role() {
+    let mut world =
+        World::installed(&["server", "agent, settings: {listen: ':9', max-pods: 9, manage-sysctls: false}"]);
+    let flags = &mut world.facts(1).services.get_mut(&Role::Agent).unwrap().flags;
+    flags.insert("metrics-listen".into(), flags["listen"].clone());
+    flags.remove("listen");
+    let world = world.editing(&["server", "agent"]);
+    assert_eq!(world.arguments(), ["agent --unset=metrics-listen --manage-sysctls=true --unset=max-pods"]);
+    let world = world.editing(&["server", "server"]);
+    let facts = world.facts[1].as_ref().unwrap();
+    let former = former_settings(&world.situation().record(1, facts), facts);
+    assert_eq!(former, ["manage-sysctls", "--manage-sysctls=true", "max-pods", "--unset=max-pods"]);
+}
+
+#[test]
+fn no_node_cannot_change_on_an_installed_server() {
+    let mut world = World::installed(&["server"]).editing(&["server, settings: {no-node: true}"]);
+    world
+        .facts(0)
+        .services
+        .get_mut(&Role::Server)
+        .unwrap()
+        .flags
+        .insert("node-dir".into(), vec!["/a".into()]);
+    assert!(world.refusal().contains("a: `no-node` has no effect"));
+    let world = World::installed(&["server, settings: {no-node: true}"]);
+    assert!(world.plan().is_empty());
+    assert!(world.editing(&["server"]).refusal().contains("does not make an installed server a node"));
+}
+
+#[test]
+fn only_nodes_get_the_registries_and_only_our_file_is_removed() {
+    let mut world = World::installed(&["server", "server", "witness", "agent", "agent"]);
+    world.facts(0).registries = RegistriesFile::Ours("present".into());
+    world.facts(1).registries = RegistriesFile::Ours("earlier".into());
+    world.facts(3).registries = RegistriesFile::ByHand;
+    assert_eq!(world.plan().registries, [(0, RegistriesChange::Remove), (1, RegistriesChange::Remove)]);
+    world.registries = Some("present");
+    let plan = world.plan();
+    let expected =
+        [(1, RegistriesChange::Write), (3, RegistriesChange::Replace), (4, RegistriesChange::Write)];
+    assert_eq!((&plan.registries[..], plan.installs().count()), (&expected[..], 0));
+}
+
+#[test]
+fn an_address_that_a_probe_has_found_stays_in_the_certificate() {
+    let mut world = World::installed(&["server"]).editing(&["server", "agent"]);
+    world.paths.to_servers.insert((1, 0), "192.168.56.1".into());
+    world.paths.node_ips.insert(1, Ipv4Addr::new(192, 168, 56, 2));
+    assert_eq!(world.steps()[0], "a: add 192.168.56.1 to its certificate");
+    assert_eq!(
+        world.arguments(),
+        [
+            "server --tls-san=10.0.0.1 --tls-san=192.168.56.1",
+            "agent --node-ip=192.168.56.2 --node-name=b --server=https://192.168.56.1:6443 --token-file=token"
+        ]
+    );
+    let record = world.situation().record(0, world.facts[0].as_ref().unwrap());
+    (world.facts(0).record, world.paths) = (Some((record, Progress::Finished)), Paths::default());
+    let world = world.editing(&["server"]);
+    assert!(world.plan().is_empty());
+    let arguments = world.editing(&["server, settings: {tls-san: k8s}"]).arguments();
+    assert_eq!(arguments, ["server --tls-san=k8s --tls-san=10.0.0.1 --tls-san=192.168.56.1"]);
 }

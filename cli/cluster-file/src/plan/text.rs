@@ -5,6 +5,8 @@ use crate::facts::Facts;
 use crate::file::Role;
 use crate::record::Progress;
 
+const MAX_LISTED_OBJECTS: usize = 20;
+
 /// What an installed member lacks, apart from the version. It is empty if the machine needs no restart.
 pub(super) fn differences(situation: &Situation<'_>, index: usize, facts: &Facts) -> Vec<String> {
     let (wanted, mut differences) = (situation.record(index, facts), Vec::new());
@@ -29,6 +31,9 @@ pub(super) fn differences(situation: &Situation<'_>, index: usize, facts: &Facts
                 "install another build of the same version",
             );
             add(record.skip_checks != wanted.skip_checks, "change the checks that are skipped");
+            for address in wanted.other_addresses.difference(&record.other_addresses) {
+                add(true, &format!("add {address} to its certificate"));
+            }
             if let Some(address) = wanted.address.as_ref().filter(|_| record.address != wanted.address) {
                 let verb = if wanted.role == Role::Server { "serve" } else { "reach" };
                 add(true, &format!("{verb} the API at {address}"));
@@ -46,7 +51,8 @@ pub(super) fn differences(situation: &Situation<'_>, index: usize, facts: &Facts
 }
 
 pub(super) fn warnings(situation: &Situation<'_>, plan: &Plan) -> Vec<String> {
-    let (file, mut warnings) = (situation.file, Vec::new());
+    let (file, mut warnings) = (situation.file, situation.paths.warnings.clone());
+    warnings.extend(without_effect(situation));
     // A voter that is down is started first, and the quorum then has its spare vote again.
     let restores_spare_vote = file.voters() > 2
         && plan.installs().any(|it| situation.member(it.machine).is_some_and(|it| !it.live));
@@ -78,12 +84,38 @@ pub(super) fn warnings(situation: &Situation<'_>, plan: &Plan) -> Vec<String> {
     warnings
 }
 
+/// What 0.4.0 has accepted in a file although it changes nothing. Any other key without an effect is an error.
+fn without_effect(situation: &Situation<'_>) -> Vec<String> {
+    let roles = situation.file.unused_roles.iter();
+    let mut warnings =
+        Vec::from_iter(roles.map(|role| {
+            format!("the settings under `{role}` apply to no machine, because none has that role")
+        }));
+    for (_, machine, facts) in situation.reachable() {
+        let name = &machine.name;
+        if machine.setting("strict-firewall").is_some() {
+            warnings
+                .push(format!("{name}: the setting `strict-firewall` has no effect since 0.5.0; remove it"));
+        }
+        let was_set = |key: &str| facts.record.as_ref().is_some_and(|(it, _)| it.settings.contains_key(key));
+        for key in ["cluster-cidr", "service-cidr"] {
+            if was_set(key) && machine.setting(key).is_none() {
+                warnings
+                    .push(format!("{name}: the cluster keeps its present range without the setting `{key}`"));
+            }
+        }
+    }
+    warnings
+}
+
 impl Plan {
     /// A line for each step, in their order.
     pub(crate) fn steps(&self, situation: &Situation<'_>) -> Vec<String> {
         let name = |index: usize| &situation.file.machines[index].name;
-        let mut steps =
-            Vec::from_iter(self.takes_snapshot.then(|| "take a snapshot of the cluster".to_owned()));
+        let registries =
+            self.registries.iter().map(|(index, it)| format!("{}: {}", name(*index), it.reason()));
+        let mut steps = Vec::from_iter(registries);
+        steps.extend(self.takes_snapshot.then(|| "take a snapshot of the cluster".to_owned()));
         for install in self.installs() {
             let mut reasons = install.reasons.clone();
             if let Some(facts) = &situation.facts[install.machine] {
@@ -92,11 +124,21 @@ impl Plan {
                     format!("use {it}, which is on none of its interfaces, as its public address")
                 }));
             }
+            let paths = situation.paths.to_servers.iter().filter(|((from, _), _)| *from == install.machine);
+            reasons.extend(paths.map(|((_, server), address)| {
+                format!(
+                    "reach {} at {address}, because {} does not lead there",
+                    name(*server),
+                    situation.addresses[*server]
+                )
+            }));
+            let node_ip = situation.paths.node_ips.get(&install.machine);
+            reasons.extend(
+                node_ip.map(|it| format!("use {it} as its address, because the others reach it there")),
+            );
             steps.push(format!("{}: {}", name(install.machine), reasons.join("; ")));
         }
-        steps.extend(
-            self.labels.iter().map(|(index, changes)| format!("{}: {}", name(*index), changes.join("; "))),
-        );
+        steps.extend(self.nodes.iter().map(|it| format!("{}: {}", name(it.machine), it.reasons.join("; "))));
         steps.extend(
             self.restores_claims
                 .then(|| "restore the volumes whose data is on no node from their backups".into()),
@@ -105,6 +147,9 @@ impl Plan {
             self.confirms
                 .then(|| "confirm that this cluster is the live one, so that its backups resume".into()),
         );
+        steps.extend(self.objects.iter().take(MAX_LISTED_OBJECTS).map(|(_, step)| step.clone()));
+        let unlisted = self.objects.len().saturating_sub(MAX_LISTED_OBJECTS);
+        steps.extend((unlisted > 0).then(|| format!("create or change {unlisted} more objects")));
         steps.extend(self.only_starts().then(|| "plan the rest when the API answers".into()));
         steps
     }
