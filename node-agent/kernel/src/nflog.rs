@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use netlink_sys::Socket;
 use tokio::io::unix::AsyncFd;
 
-use crate::nft::register;
+use crate::nft::register_readable;
 use crate::wire::{Answer, NLM_F_ACK, NLM_F_REQUEST, Received, Writer, messages};
 use crate::{KernelError, Netns};
 pub use packet::LoggedPacket;
@@ -38,7 +38,8 @@ impl PacketLog {
     pub fn open(namespace: &Netns, group: u16) -> Result<Self, KernelError> {
         let refused = |source| KernelError::Refused { what: format!("bind nflog group {group}"), source };
         let socket = namespace.run(|| bind(group))?.map_err(refused)?;
-        let readable = socket.as_fd().try_clone_to_owned().and_then(register).map_err(KernelError::Socket)?;
+        let readable =
+            socket.as_fd().try_clone_to_owned().and_then(register_readable).map_err(KernelError::Socket)?;
         Ok(Self { socket, readable })
     }
 

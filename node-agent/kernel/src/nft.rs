@@ -24,13 +24,13 @@ mod watch;
 mod writer;
 
 pub use arp_filter::ArpFilter;
-pub use cached::CachedTable;
+pub use cached::{CachedTable, ElementChanges};
 pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN, PAST_SYN_CHAIN};
 pub use forwarder::{BridgeExemption, FrameForwarder};
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use managed::ManagedTable;
 pub use pods::PodTables;
 pub use ports::{PodPort, PortGuard};
-pub use watch::TableWatch;
-pub(crate) use watch::{NFTABLES_GROUP, concerns, register};
+pub(crate) use watch::{NFTABLES_GROUP, concerns};
+pub use watch::{TableWatch, register_readable};
 pub use writer::TableWriter;

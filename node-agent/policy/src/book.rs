@@ -1,135 +1,122 @@
 //! The names and addresses that each pod has looked up. Pure; times are in seconds since 1970.
 //!
-//! An expired entry admits no new connection. It is kept all the same, because it is the reason for which the connections
-//! that are still open are allowed.
+//! ```text
+//! lookup ─► in force ─► expired ─► retired ─► forgotten, unless a connection to the address is open
+//! ```
+//!
+//! Only an entry in force admits new connections. The others are kept because they are the reason why the connections
+//! that are still open are allowed. The cost of a lookup does not depend on how many entries there are.
 
-use std::collections::BTreeMap;
+mod entries;
+mod file;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use litek8s_crds::policy::Id;
+
+use entries::Entries;
+pub(crate) use entries::Pair;
+pub(crate) use file::SavedBook;
 
 /// Entries expire this long after their TTL or later, at a multiple of it. Some runtimes cache answers for 30 s whatever
 /// their TTL is, and a pod that repeats a lookup then changes the book at most that often.
 pub(crate) const PERIOD: u64 = 30;
 /// The longest TTL that is honoured.
 const MAX_TTL: u32 = 86_400;
-/// The most pairs of a name and an address of one pod. The one that expires first makes room.
-const MAX_ENTRIES: usize = 1024;
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+/// The entries of all pods at one moment, by the pod's UID. A copy shares them until they change.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Snapshot(BTreeMap<Arc<str>, Arc<Entries>>);
+
+/// The entries that have come into force or ceased to be, by the pod's UID.
+pub(crate) type Changes = BTreeMap<Arc<str>, BTreeSet<Pair>>;
+
+#[derive(Debug, Default)]
 pub(crate) struct Book {
-    /// By the pod's UID.
-    pods: BTreeMap<String, Vec<Entry>>,
+    pub(crate) pods: Snapshot,
     /// Counts the changes that the kernel has to learn.
-    #[serde(skip)]
     pub(crate) generation: u64,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    pub(crate) name: String,
-    pub(crate) address: IpAddr,
-    pub(crate) expires: u64,
-    /// The generation since which it has been in force.
-    #[serde(skip)]
-    since: u64,
+    /// Whether the checkpoint lacks something.
+    pub(crate) is_unsaved: bool,
+    changes: Changes,
 }
 
 impl Book {
-    /// A saved book, which may lack the lookups of the last period.
-    pub(crate) fn restored(mut self) -> Self {
-        self.pods
-            .values_mut()
-            .flatten()
-            .for_each(|entry| entry.expires = entry.expires.saturating_add(PERIOD));
-        self
-    }
-
-    /// Adds or renews an entry, and returns the generation that has it.
-    pub(crate) fn insert(&mut self, pod: &str, name: &str, address: IpAddr, now: u64, ttl: u32) -> u64 {
+    /// Adds or renews an entry, and returns the generation that has it. `None` if the pod has no room for a new entry
+    /// until [`forget_unused`](Self::forget_unused) has run.
+    pub(crate) fn insert(&mut self, pod: &Arc<str>, pair: Pair, now: u64, ttl: u32) -> Option<u64> {
         let expires = (now + u64::from(ttl.min(MAX_TTL)) + PERIOD).next_multiple_of(PERIOD);
-        let entries = self.pods.entry(pod.to_owned()).or_default();
-        let known = entries.iter().position(|entry| entry.address == address && entry.name == name);
-        let (since, expires) =
-            match known.map(|index| entries.remove(index)).filter(|known| known.expires > now) {
-                Some(known) => (known.since, known.expires.max(expires)),
-                None => {
-                    self.generation += 1;
-                    (self.generation, expires)
-                }
-            };
-        if entries.len() >= MAX_ENTRIES
-            && let Some(first) = (0..entries.len()).min_by_key(|index| entries[*index].expires)
-        {
-            entries.remove(first);
+        let entries = Arc::make_mut(self.pods.0.entry(pod.clone()).or_default());
+        if let Some((since, is_extended)) = entries.renew(&pair, expires) {
+            self.is_unsaved |= is_extended;
+            return Some(since);
         }
-        entries.push(Entry { name: name.to_owned(), address, expires, since });
-        since
+        if entries.is_full() {
+            return None;
+        }
+        (self.generation, self.is_unsaved) = (self.generation + 1, true);
+        let retired = entries.add(pair.clone(), expires, self.generation);
+        self.changes.entry(pod.clone()).or_default().extend(retired.into_iter().chain([pair]));
+        Some(self.generation)
     }
 
-    pub(crate) fn of(&self, pod: &str) -> &[Entry] {
-        self.pods.get(pod).map_or(&[], Vec::as_slice)
+    /// Ends the entries whose time is over, and returns whether any other is still in force.
+    pub(crate) fn expire(&mut self, now: u64) -> bool {
+        let mut is_any_left = false;
+        for (pod, entries) in &mut self.pods.0 {
+            let due = entries.due(now);
+            if !due.is_empty() {
+                Arc::make_mut(entries).expire(&due);
+                self.changes.entry(pod.clone()).or_default().extend(due);
+            }
+            is_any_left |= entries.in_force().next().is_some();
+        }
+        is_any_left
     }
 
-    /// Whether any entry is still in force at this time.
-    pub(crate) fn is_in_force(&self, now: u64) -> bool {
-        self.pods.values().flatten().any(|entry| entry.expires > now)
+    pub(crate) fn take_changes(&mut self) -> Changes {
+        std::mem::take(&mut self.changes)
     }
 
     /// Forgets the pods that are not chosen.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
-        self.pods.retain(|pod, _| is_kept(pod));
+        let before = self.pods.0.len();
+        self.pods.0.retain(|pod, _| is_kept(pod));
+        self.is_unsaved |= self.pods.0.len() < before;
     }
 
-    /// Whether both have the same entries, in whichever order they were looked up.
-    pub(crate) fn has_entries_of(&self, other: &Self) -> bool {
-        self.sorted() == other.sorted()
-    }
-
-    fn sorted(&self) -> Vec<(&str, &str, IpAddr, u64)> {
-        let all = self.pods.iter().flat_map(|(pod, entries)| {
-            entries.iter().map(move |entry| (pod.as_str(), entry.name.as_str(), entry.address, entry.expires))
-        });
-        let mut all: Vec<_> = all.collect();
-        all.sort_unstable();
-        all
+    /// Forgets the entries that a pod has retired up to `generation`, except those that justify a connection to one of
+    /// the `connected` addresses. `domain_sets` gives the sets of the pod's policies that list a name.
+    pub(crate) fn forget_unused(
+        &mut self,
+        pod: &str,
+        generation: u64,
+        connected: &BTreeSet<IpAddr>,
+        domain_sets: impl Fn(&str) -> Vec<Id>,
+    ) {
+        if let Some(entries) = self.pods.0.get_mut(pod) {
+            Arc::make_mut(entries).forget_unused(generation, connected, domain_sets);
+            self.is_unsaved = true;
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
-
-    #[test]
-    fn only_a_new_or_expired_entry_has_to_reach_the_kernel() {
-        let mut book = Book::default();
-        assert_eq!(book.insert("pod", "example.org", ADDRESS, 1000, 5), 1);
-        assert!(book.is_in_force(1035) && !book.is_in_force(1050));
-        assert_eq!(book.insert("pod", "example.org", ADDRESS, 1040, 5), 1);
-        assert!(book.is_in_force(1075));
-        assert_eq!(book.insert("pod", "example.org", ADDRESS, 2000, 5), 2);
-        assert_eq!(book.insert("other", "example.org", ADDRESS, 2000, 5), 3);
+impl Snapshot {
+    /// The names for which a pod was given an address, each with whether it is in force.
+    pub(crate) fn names(&self, pod: &str, address: IpAddr) -> impl Iterator<Item = (&Arc<str>, bool)> {
+        self.0.get(pod).into_iter().flat_map(move |entries| entries.names(address))
     }
 
-    #[test]
-    fn a_flood_of_names_displaces_only_the_entries_of_its_own_pod() {
-        let mut book = Book::default();
-        book.insert("quiet", "example.org", ADDRESS, 0, 5);
-        for number in 0..3 * MAX_ENTRIES {
-            book.insert("noisy", &format!("{number}.example.org"), ADDRESS, 0, 5);
-        }
-        assert_eq!((book.of("quiet").len(), book.of("noisy").len()), (1, MAX_ENTRIES));
-        assert_eq!(book.of("noisy").last().unwrap().name, format!("{}.example.org", 3 * MAX_ENTRIES - 1));
+    pub(crate) fn in_force(&self, pod: &str) -> impl Iterator<Item = &Pair> {
+        self.0.get(pod).into_iter().flat_map(|entries| entries.in_force())
     }
 
-    #[test]
-    fn the_file_of_the_first_release_that_has_it_is_read() {
-        let saved: Book =
-            serde_json::from_str(include_str!("../../../compat/releases/domain-addresses.json")).unwrap();
-        let mut expected = Book::default();
-        expected.insert("pod-2", "example.org", ADDRESS, 1_800_000_000, 60);
-        assert!(saved.has_entries_of(&expected));
+    /// The pods that have retired so many entries that it is time to forget the unused ones.
+    pub(crate) fn crowded(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.0.iter().filter(|(_, entries)| entries.is_crowded()).map(|(pod, _)| pod)
     }
 }

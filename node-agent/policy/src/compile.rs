@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 
 use crate::view::{Direction, View};
 use lane::Lane;
+pub(crate) use peers::domain_set_name;
 
 /// The name of both tables, in the families `inet` and `bridge`.
 pub(crate) const TABLE: &str = "litek8s-policy";

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use litek8s_kernel::{CachedTable, Counters, KernelError, Netns, PortGuard, TableWatch, TableWriter};
+use litek8s_kernel::{
+    CachedTable, Counters, ElementChanges, KernelError, Netns, PortGuard, TableWatch, TableWriter,
+};
 use litek8s_nft::{Change, Table};
 
 use crate::compile::TABLE;
@@ -27,6 +29,11 @@ impl Dataplane {
         Ok(!self.table.write(desired)?.iter().all(|change| {
             matches!(change, Change::AddElements(set, ..) | Change::DeleteElements(set, ..) if set == Table::REVISION)
         }))
+    }
+
+    /// See [`CachedTable::write_elements`].
+    pub(crate) fn write_elements(&mut self, changes: ElementChanges) -> bool {
+        self.table.write_elements(changes)
     }
 
     /// `None` without a table, and for that of an earlier release.

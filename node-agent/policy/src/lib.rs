@@ -13,11 +13,13 @@
 mod attachment;
 mod book;
 mod compile;
+mod domains;
 mod lookups;
 mod orphans;
 mod view;
 
 mod dataplane;
+mod retention;
 mod sweep;
 
 mod ack;

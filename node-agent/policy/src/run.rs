@@ -24,7 +24,7 @@ use crate::dataplane::{Dataplane, LOG_GROUP};
 use crate::gate::{Applied, Attachments};
 use crate::metrics::{PacketCounters, PolicyMetrics};
 use crate::view::View;
-use crate::{Gate, Lookups, ack, drop_log, sweep};
+use crate::{Gate, Lookups, ack, drop_log, retention, sweep};
 use lookups::LookupSchedule;
 use saved::Saved;
 use task::{Outputs, Task};
@@ -147,14 +147,14 @@ impl Enforcer {
         let outputs = Outputs {
             applied,
             views: lookups.views().clone(),
-            lookups: LookupSchedule::new(lookups),
+            lookups: LookupSchedule::new(lookups.clone()),
             sweep: Arc::new(Notify::new()),
             acks: watch::Sender::new(None),
             states: watch::Sender::default(),
             gateways: watch::Sender::default(),
         };
-        let sweeps =
-            sweep::run(netns, outputs.views.subscribe(), outputs.sweep.clone(), metrics.revoked.clone());
+        let reviews = retention::run(netns.clone(), lookups.clone());
+        let sweeps = sweep::run(netns, lookups, outputs.sweep.clone(), metrics.revoked.clone());
         let acks = ack::run(client.clone(), outputs.acks.subscribe());
         let logs = log.is_some();
         let drops = OptionFuture::from(log.map(|log| drop_log::run(log, outputs.applied.subscribe())));
@@ -166,7 +166,7 @@ impl Enforcer {
             let _stopped = stopped.clone().drop_guard();
             tokio::select! {
                 ended = task.run(&client, attachments) => ended,
-                _ = futures::future::join3(sweeps, acks, drops) => Ok(()),
+                _ = futures::future::join4(sweeps, reviews, acks, drops) => Ok(()),
                 () = shutdown.cancelled() => Ok(()),
             }
         };

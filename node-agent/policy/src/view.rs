@@ -11,7 +11,6 @@ use litek8s_crds::policy::{
 use litek8s_nft::protocol;
 
 use crate::Attachment;
-use crate::book::Book;
 
 /// The direction of a connection, seen from a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +59,15 @@ pub(crate) struct Flow {
     pub(crate) port: Option<Port>,
 }
 
+/// What the client of a connection asked for, before any translation.
+#[derive(Debug, Clone)]
+pub(crate) struct Dialled {
+    pub(crate) address: IpAddr,
+    pub(crate) port: Option<Port>,
+    /// The sets of domain names for which the client was given that address, however long ago.
+    pub(crate) domain_sets: BTreeSet<Id>,
+}
+
 /// A pod of this node that policies apply to.
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
@@ -68,6 +76,8 @@ pub(crate) struct Subject {
     pub(crate) name: String,
     /// Its policies in the order in which they are asked, as indexes of [`NodeRules::policies`].
     pub(crate) policies: Vec<usize>,
+    /// The sets of domain names in the egress rules of those policies.
+    pub(crate) domain_sets: BTreeSet<Id>,
 }
 
 /// What the node enforces.
@@ -78,9 +88,10 @@ pub(crate) struct View {
     pub(crate) subjects: BTreeMap<IpAddr, Subject>,
     /// The members of each set that are pods of this node.
     local: BTreeMap<Id, BTreeSet<(IpAddr, Option<Port>)>>,
-    /// For each set that stands for domain names: the pairs of a pod's address and an address that this pod has looked up,
-    /// and whether they still admit new connections.
-    pub(crate) resolved: BTreeMap<Id, BTreeMap<(IpAddr, IpAddr), bool>>,
+    /// The addresses of the node's pods, by UID.
+    addresses: BTreeMap<String, Vec<IpAddr>>,
+    /// The sets that stand for domain names.
+    domain_sets: BTreeSet<Id>,
     /// Whether neighbour discovery between pods may pass the forward hook, as it does on a foreign bridge.
     pub(crate) is_bridged: bool,
 }
@@ -89,8 +100,13 @@ impl View {
     pub(crate) fn new(rules: Arc<NodeRules>, attachments: &[Attachment]) -> Self {
         let addresses = addresses(&rules, attachments);
         let of = |uid: &str| addresses.get(uid).into_iter().flatten().copied();
+        let has_names = |id: &Id| domain_names(&rules, *id).next().is_some();
+        let domain_sets: BTreeSet<Id> = rules.sets.keys().copied().filter(has_names).collect();
         let mut subjects = BTreeMap::<IpAddr, Subject>::new();
         for (index, policy) in rules.policies.iter().enumerate() {
+            let peers = policy.egress.iter().flatten().flat_map(|rule| &rule.peers);
+            let listed: Vec<&Id> =
+                peers.flat_map(|peers| &peers.sets).filter(|id| domain_sets.contains(id)).collect();
             let members = rules.sets.get(&policy.subjects).into_iter().flat_map(|set| &set.pods);
             for pod in members.filter_map(|(uid, _)| rules.pods.get(uid)) {
                 for address in of(&pod.uid) {
@@ -99,8 +115,10 @@ impl View {
                         namespace: pod.namespace.clone(),
                         name: pod.name.clone(),
                         policies: Vec::new(),
+                        domain_sets: BTreeSet::new(),
                     });
                     subject.policies.push(index);
+                    subject.domain_sets.extend(listed.iter().copied());
                 }
             }
         }
@@ -109,34 +127,26 @@ impl View {
         });
         let local = local.collect();
         let is_bridged = attachments.is_empty() || attachments.iter().any(|pod| !pod.is_routed);
-        let has_names = |id: &&Id| domain_names(&rules, **id).next().is_some();
-        let resolved = rules.sets.keys().filter(has_names).map(|id| (*id, BTreeMap::new())).collect();
-        Self { rules, subjects, local, resolved, is_bridged }
+        Self { rules, subjects, local, addresses, domain_sets, is_bridged }
     }
 
-    /// Fills the sets that stand for domain names, at a time in seconds since 1970.
-    pub(crate) fn with_lookups(mut self, book: &Book, now: u64) -> Self {
-        for (&client, subject) in &self.subjects {
-            for entry in
-                book.of(&subject.uid).iter().filter(|entry| entry.address.is_ipv4() == client.is_ipv4())
-            {
-                for (set, pairs) in &mut self.resolved {
-                    if domain_names(&self.rules, *set).any(|listed| listed.matches(&entry.name)) {
-                        *pairs.entry((client, entry.address)).or_default() |= entry.expires > now;
-                    }
-                }
-            }
-        }
-        self
+    pub(crate) fn addresses_of(&self, uid: &str) -> impl Iterator<Item = IpAddr> {
+        self.addresses.get(uid).into_iter().flatten().copied()
     }
 
-    /// The domain names in the egress rules of the pod with this address.
-    pub(crate) fn domain_names_of(&self, client: IpAddr) -> impl Iterator<Item = DomainName<'_>> {
-        let subject = self.subjects.get(&client).filter(|_| !self.resolved.is_empty());
-        let indexes = subject.into_iter().flat_map(|subject| &subject.policies);
-        let rules = indexes.filter_map(|index| self.rules.policies.get(*index)?.egress.as_ref()).flatten();
-        let sets = rules.flat_map(|rule| &rule.peers).flat_map(|peers| &peers.sets);
-        sets.filter(|set| self.resolved.contains_key(set)).flat_map(|set| domain_names(&self.rules, *set))
+    pub(crate) fn is_domain_set(&self, set: Id) -> bool {
+        self.domain_sets.contains(&set)
+    }
+
+    /// Whether a set of domain names covers `name`.
+    pub(crate) fn lists(&self, set: Id, name: &str) -> bool {
+        domain_names(&self.rules, set).any(|listed| listed.matches(name))
+    }
+
+    /// The sets that cover `name` in the egress rules of the pod with this address.
+    pub(crate) fn domain_sets(&self, client: IpAddr, name: &str) -> impl Iterator<Item = Id> {
+        let own = self.subjects.get(&client).into_iter().flat_map(|subject| &subject.domain_sets);
+        own.copied().filter(move |set| self.lists(*set, name))
     }
 
     /// All members of a set.
@@ -147,17 +157,26 @@ impl View {
 
     /// Whether this node lets a connection through that it did not begin itself. It is the verdict of the compiled table,
     /// except that an address of a domain name never expires.
-    pub(crate) fn allows(&self, flow: Flow) -> bool {
+    pub(crate) fn allows_dialled(&self, flow: Flow, dialled: &Dialled) -> bool {
+        let asked = (dialled.address, dialled.port);
+        let is_for_api =
+            asked != (flow.server, flow.port) && self.api_frontends().any(|frontend| frontend == asked);
+        let egress = if is_for_api {
+            self.api_denial(flow.client, false)
+        } else {
+            self.denial(Direction::Egress, flow, Some(dialled), false)
+        };
         flow.client == flow.server
-            || [Direction::Egress, Direction::Ingress].into_iter().all(|side| self.side_allows(side, flow))
+            || egress.or_else(|| self.denial(Direction::Ingress, flow, None, false)).is_none()
     }
 
-    /// The same for a connection whose destination the node has translated from `dialled`.
-    pub(crate) fn allows_translated(&self, flow: Flow, dialled: (IpAddr, Option<Port>)) -> bool {
-        if flow.client == flow.server || !self.api_frontends().any(|frontend| frontend == dialled) {
-            return self.allows(flow);
-        }
-        self.api_denial(flow.client, false).is_none() && self.side_allows(Direction::Ingress, flow)
+    /// The same for a connection that is not translated, and whose client has looked nothing up.
+    #[cfg(test)]
+    pub(crate) fn allows(&self, flow: Flow) -> bool {
+        self.allows_dialled(
+            flow,
+            &Dialled { address: flow.server, port: flow.port, domain_sets: BTreeSet::new() },
+        )
     }
 
     /// The addresses of the Service `kubernetes`. There are none while it has no endpoint to be judged by; the real
@@ -170,17 +189,19 @@ impl View {
     /// The policy that keeps a pod from the Service `kubernetes`; `None` if the pod may reach any of its endpoints.
     pub(crate) fn api_denial(&self, client: IpAddr, with_audited: bool) -> Option<&Policy> {
         let denials = self.members(SET_API_ENDPOINTS).map(|(server, port)| {
-            self.denial(Direction::Egress, Flow { client, server, port }, with_audited)
+            self.denial(Direction::Egress, Flow { client, server, port }, None, with_audited)
         });
         denials.collect::<Option<Vec<_>>>()?.first().copied()
     }
 
-    fn side_allows(&self, direction: Direction, flow: Flow) -> bool {
-        self.denial(direction, flow, false).is_none()
-    }
-
     /// The policy under which a connection is dropped at one of its ends.
-    fn denial(&self, direction: Direction, flow: Flow, with_audited: bool) -> Option<&Policy> {
+    fn denial(
+        &self,
+        direction: Direction,
+        flow: Flow,
+        dialled: Option<&Dialled>,
+        with_audited: bool,
+    ) -> Option<&Policy> {
         let (pod, peer) = match direction {
             Direction::Egress => (flow.client, flow.server),
             Direction::Ingress => (flow.server, flow.client),
@@ -195,8 +216,9 @@ impl View {
                 direction.rules(policy).into_iter().flatten().map(move |rule| (policy, rule))
             });
             let matched = rules.find(|(_, rule)| {
-                rule.ports.as_ref().is_none_or(|ports| self.has_port(ports, flow))
-                    && rule.peers.as_ref().is_none_or(|peers| self.has_peer(peers, pod, peer))
+                let by_address = rule.ports.as_ref().is_none_or(|ports| self.has_port(ports, flow))
+                    && rule.peers.as_ref().is_none_or(|peers| self.has_peer(peers, peer));
+                by_address || dialled.is_some_and(|dialled| dialled.is_named_by(rule))
             });
             match matched.map(|(policy, rule)| (policy, rule.action)) {
                 Some((_, Action::Accept)) => return None,
@@ -210,24 +232,33 @@ impl View {
         None
     }
 
-    fn has_peer(&self, peers: &Peers, pod: IpAddr, peer: IpAddr) -> bool {
-        let is_resolved = |set| self.resolved.get(set).is_some_and(|pairs| pairs.contains_key(&(pod, peer)));
-        peers.sets.iter().any(|set| self.contains(*set, (peer, None)) || is_resolved(set))
+    fn has_peer(&self, peers: &Peers, peer: IpAddr) -> bool {
+        peers.sets.iter().any(|set| self.contains(*set, (peer, None)))
             || peers.ranges.iter().any(|range| (range.first..=range.last).contains(&peer))
     }
 
     fn has_port(&self, ports: &Ports, flow: Flow) -> bool {
         let Some(port) = flow.port else { return false };
         ports.named.iter().any(|set| self.contains(*set, (flow.server, Some(port))))
-            || ports.ranges.iter().any(|range| {
-                range.protocol == port.protocol && (range.first..=range.last).contains(&port.number)
-            })
+            || has_number(ports, port)
     }
 
     fn contains(&self, set: Id, member: (IpAddr, Option<Port>)) -> bool {
         self.local.get(&set).is_some_and(|local| local.contains(&member))
             || self.rules.sets.get(&set).is_some_and(|set| set.addresses.contains(&member))
     }
+}
+
+impl Dialled {
+    fn is_named_by(&self, rule: &Rule) -> bool {
+        rule.peers.iter().flat_map(|peers| &peers.sets).any(|set| self.domain_sets.contains(set))
+            && rule.ports.as_ref().is_none_or(|ports| self.port.is_some_and(|port| has_number(ports, port)))
+    }
+}
+
+fn has_number(ports: &Ports, port: Port) -> bool {
+    let mut ranges = ports.ranges.iter().filter(|range| range.protocol == port.protocol);
+    ranges.any(|range| (range.first..=range.last).contains(&port.number))
 }
 
 fn domain_names(rules: &NodeRules, set: Id) -> impl Iterator<Item = DomainName<'_>> {

@@ -1,9 +1,14 @@
 //! A table that is written as the difference to what was written last, so that a change costs no read.
 
-use litek8s_nft::{Change, Table, diff};
+use std::collections::BTreeMap;
+
+use litek8s_nft::{Change, Elements, Key, Table, Value, diff, diff_elements};
 
 use super::TableWriter;
 use crate::KernelError;
+
+/// For each set by its name: some keys, and whether the set is to have each.
+pub type ElementChanges = BTreeMap<String, BTreeMap<Key, bool>>;
 
 /// A [`TableWriter`] with a copy of its table.
 #[derive(Debug)]
@@ -33,6 +38,31 @@ impl CachedTable {
         };
         self.written = Some(desired);
         Ok(changes)
+    }
+
+    /// Adds and deletes elements in one transaction, whose cost does not depend on the size of the table. Sets that the
+    /// table lacks are skipped. Returns `false` if the kernel's table is unknown or refuses the change, so that it needs
+    /// a [`write`](Self::write).
+    #[must_use]
+    pub fn write_elements(&mut self, sets: ElementChanges) -> bool {
+        let Some(written) = &mut self.written else { return false };
+        let mut changes = Vec::new();
+        for (name, keys) in sets {
+            let Some(set) = written.as_mut().and_then(|table| table.sets.get_mut(&name)) else { continue };
+            let observed: Elements = keys.keys().filter_map(|key| set.elements.remove_entry(key)).collect();
+            let desired: Elements = keys
+                .into_iter()
+                .filter(|(_, is_member)| *is_member)
+                .map(|(key, _)| (key, Value::None))
+                .collect();
+            changes.extend(diff_elements(&name, &set.kind, &desired, &observed));
+            set.elements.extend(desired);
+        }
+        let is_written = self.writer.apply(&changes).is_ok();
+        if !is_written {
+            self.invalidate();
+        }
+        is_written
     }
 
     /// Whether the kernel is known to have `desired`.

@@ -189,7 +189,7 @@ impl TableWatch {
             Some(readable) => readable,
             None => {
                 let duplicate = self.events.socket.as_fd().try_clone_to_owned()?;
-                self.readable.insert(register(duplicate)?)
+                self.readable.insert(register_readable(duplicate)?)
             }
         };
         tokio::select! {
@@ -200,8 +200,12 @@ impl TableWatch {
     }
 }
 
+/// Lets the tokio runtime wait until a socket can be read. It is not woken when the socket can be written.
+///
+/// # Errors
+/// When the runtime cannot watch the descriptor.
 #[allow(unsafe_code, reason = "tokio cannot know that an `OwnedFd` keeps its descriptor open")]
-pub(crate) fn register(socket: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+pub fn register_readable(socket: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the descriptor is owned, and stays open and the same until the `AsyncFd` is dropped.
     unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }.map_err(Into::into)
 }

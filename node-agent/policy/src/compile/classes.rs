@@ -8,6 +8,7 @@ use litek8s_nft::{Chain, Rule, Verdict};
 use super::lane::Lane;
 use super::peers::PeerUnion;
 use super::{Builder, digest};
+use crate::view::View;
 
 /// Why a connection is denied.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,13 +34,15 @@ impl Profile {
     pub(super) fn compile(builder: &mut Builder<'_>, lane: Lane, policies: &[&Policy]) -> Self {
         let mut steps = Vec::new();
         for &policy in policies {
-            steps
-                .extend(lane.direction.rules(policy).into_iter().flatten().map(|rule| Step { policy, rule }));
+            for rule in lane.direction.rules(policy).into_iter().flatten() {
+                steps.extend(Step::of(builder.view, policy, rule));
+            }
         }
         let mut isolating = policies.iter().filter(|policy| policy.tier == Tier::NetworkPolicy);
         let isolating = isolating.clone().find(|policy| policy.audit).or_else(|| isolating.next());
-        let has_other_ports =
-            |step: &Step<'_>| step.rule.ports.as_ref().is_none_or(|ports| !ports.named.is_empty());
+        let has_other_ports = |step: &Step<'_>| {
+            step.domains.is_some() || step.rule.ports.as_ref().is_none_or(|ports| !ports.named.is_empty())
+        };
         let mut classes = Classes {
             builder,
             lane,
@@ -60,13 +63,24 @@ impl Profile {
 struct Step<'a> {
     policy: &'a Policy,
     rule: &'a policy::Rule,
+    /// The rule's set of domain names, if the step stands for that and not for the rule's other peers. Such a step tests
+    /// the port before translation, so it is in every class.
+    domains: Option<Id>,
+}
+
+impl<'a> Step<'a> {
+    fn of(view: &View, policy: &'a Policy, rule: &'a policy::Rule) -> impl Iterator<Item = Self> {
+        let sets = rule.peers.iter().flat_map(|peers| &peers.sets);
+        let domains = sets.filter(|set| view.is_domain_set(**set)).copied().map(Some);
+        domains.chain([None]).map(move |domains| Step { policy, rule, domains })
+    }
 }
 
 /// The steps that list each port by its number.
 fn numbered(steps: &[Step<'_>]) -> BTreeMap<PortRange, BTreeSet<usize>> {
     let mut listed = BTreeMap::<PortRange, BTreeSet<usize>>::new();
     let mut ranges = Vec::new();
-    for (index, step) in steps.iter().enumerate() {
+    for (index, step) in steps.iter().enumerate().filter(|(_, step)| step.domains.is_none()) {
         for &range in step.rule.ports.iter().flat_map(|ports| &ports.ranges) {
             if range.first == range.last {
                 listed.entry(range).or_default().insert(index);
@@ -99,7 +113,7 @@ struct Classes<'a, 'view> {
     builder: &'a mut Builder<'view>,
     lane: Lane,
     steps: &'a [Step<'a>],
-    /// The steps that may match whatever the port: those for all ports, and those with named ones.
+    /// The steps that may match whatever the port: those for all ports, for named ports and for domain names.
     unnumbered: BTreeSet<usize>,
     /// The NetworkPolicy that isolates, if any does.
     isolating: Option<&'a PolicyRef>,
@@ -134,13 +148,14 @@ impl Classes<'_, '_> {
         let (steps, mut otherwise, mut runs) = (self.steps, next.clone(), Vec::<Run>::new());
         let indexes: Vec<usize> = numbered.union(&self.unnumbered).copied().collect();
         for index in indexes.into_iter().filter(|index| steps[*index].policy.tier == tier) {
-            let Step { policy, rule } = steps[index];
+            let Step { policy, rule, domains } = steps[index];
             let verdict = match rule.action {
                 Action::Accept => Verdict::Return,
                 Action::Deny => self.deny(Cause::Rule(policy.source.clone()), &policy.source),
                 Action::Pass => next.clone(),
             };
             let named: Vec<Option<Id>> = match &rule.ports {
+                _ if domains.is_some() => Vec::new(),
                 Some(ports) if !numbered.contains(&index) => ports.named.iter().copied().map(Some).collect(),
                 Some(_) | None if rule.peers.is_none() => {
                     otherwise = verdict;
@@ -151,6 +166,9 @@ impl Classes<'_, '_> {
             let mut peers = runs.pop_if(|run| run.0 == verdict).map(|run| run.1).unwrap_or_default();
             for set in named {
                 peers.entry(set).or_default().add(rule.peers.as_ref(), self.lane.family);
+            }
+            if let Some(set) = domains {
+                peers.entry(None).or_default().add_domains(set, rule.ports.as_ref());
             }
             runs.push((verdict, peers));
         }

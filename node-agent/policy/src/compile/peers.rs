@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use litek8s_crds::policy::{AddressRange, Id, Peers};
+use litek8s_crds::policy::{AddressRange, Id, Peers, PortRange, Ports};
 use litek8s_nft::{Datum, Family, Field, Match, Selector, Set};
 
 use super::lane::Lane;
@@ -21,6 +21,8 @@ pub(super) struct PeerUnion {
     everybody: bool,
     sets: BTreeSet<Id>,
     ranges: BTreeSet<AddressRange>,
+    /// Sets of domain names, each with the ports that the pod may ask for; `None` is all traffic.
+    domains: BTreeSet<(Id, Option<PortRange>)>,
 }
 
 impl PeerUnion {
@@ -34,6 +36,19 @@ impl PeerUnion {
         let is_own = |range: &&AddressRange| [range.first, range.last].map(Family::of) == [family; 2];
         self.ranges.extend(peers.ranges.iter().filter(is_own).filter(|range| range.first <= range.last));
     }
+
+    /// A domain name has no named ports.
+    pub(super) fn add_domains(&mut self, set: Id, ports: Option<&Ports>) {
+        match ports {
+            Some(ports) => self.domains.extend(ports.ranges.iter().map(|range| (set, Some(*range)))),
+            None => self.domains.extend([(set, None)]),
+        }
+    }
+}
+
+/// The name of the hash set with the addresses that each pod has looked up for some domain names.
+pub(crate) fn domain_set_name(id: Id, family: Family) -> String {
+    format!("domains-{id}-{}", suffix(family))
 }
 
 impl Builder<'_> {
@@ -43,10 +58,9 @@ impl Builder<'_> {
         if peers.everybody {
             return vec![port.into_iter().collect()];
         }
-        let (of_names, sets): (Vec<Id>, Vec<Id>) =
-            peers.sets.iter().partition(|set| self.view.resolved.contains_key(set));
+        let sets = peers.sets.iter().filter(|set| !self.view.is_domain_set(**set));
         let (small, mut alone): (Vec<Id>, Vec<Id>) =
-            sets.iter().partition(|set| self.view.members(**set).nth(MAX_MERGED_MEMBERS).is_none());
+            sets.partition(|set| self.view.members(**set).nth(MAX_MERGED_MEMBERS).is_none());
         let mut tests = Vec::new();
         if small.len() > MAX_LOOKUPS {
             tests.push(self.peer_set(lane, digest(&small), &small));
@@ -55,9 +69,10 @@ impl Builder<'_> {
             alone.sort();
         }
         tests.extend(alone.into_iter().map(|set| self.peer_set(lane, set, &[set])));
-        tests.extend(of_names.into_iter().map(|set| self.resolved(set, lane.family)));
         tests.extend(self.networks(lane, &peers.ranges));
-        tests.into_iter().map(|peer| port.clone().into_iter().chain([peer]).collect()).collect()
+        let by_address = tests.into_iter().map(|peer| port.clone().into_iter().chain([peer]).collect());
+        let by_name = peers.domains.into_iter().map(|(set, ports)| self.looked_up(set, ports, lane.family));
+        by_address.chain(by_name).collect()
     }
 
     /// A hash set with the members of `sets`.
@@ -74,19 +89,18 @@ impl Builder<'_> {
         Match::member([lane.peer()], name)
     }
 
-    /// A hash set with the addresses that each pod has looked up for some domain names.
-    fn resolved(&mut self, id: Id, family: Family) -> Match {
-        let (view, name) = (self.view, format!("domains-{id}-{}", suffix(family)));
-        self.table.sets.entry(name.clone()).or_insert_with(|| {
-            let mut set = Set::new([Field::Address(family); 2]);
-            for (&(pod, address), is_in_force) in view.resolved.get(&id).into_iter().flatten() {
-                if *is_in_force && Family::of(pod) == family {
-                    set.insert([pod.into(), address.into()]);
-                }
-            }
-            set
+    /// Whether the pod has looked up the address that it asked for, and asked for one of `ports`, before any translation.
+    /// The set is filled by [`domains`](crate::domains).
+    fn looked_up(&mut self, id: Id, ports: Option<PortRange>, family: Family) -> Vec<Match> {
+        let name = domain_set_name(id, family);
+        self.table.sets.entry(name.clone()).or_insert_with(|| Set::new([Field::Address(family); 2]));
+        let ports = ports.into_iter().flat_map(|PortRange { protocol, first, last }| {
+            let numbers = Match::is(Selector::OriginalDestinationPort, Datum::Ports(first, last));
+            [Match::protocol(protocol_number(protocol)), numbers]
         });
-        Match::member([Selector::Source(family), Selector::Destination(family)], name)
+        ports
+            .chain([Match::member([Selector::Source(family), Selector::OriginalDestination(family)], name)])
+            .collect()
     }
 
     /// A hash set with each destination's number for a named port.

@@ -2,6 +2,7 @@
 
 mod api_service;
 mod connections;
+mod domain_names;
 mod forging;
 mod network;
 mod oracle;

@@ -9,22 +9,20 @@ use litek8s_kernel::KernelError;
 use tokio::sync::watch;
 
 use crate::attachment::{Attachment, ports};
-use crate::book::Book;
+use crate::book::Snapshot;
 use crate::checkpoint::revision;
 use crate::compile::{DropSites, compile};
 use crate::dataplane::Dataplane;
+use crate::domains;
 use crate::gate::Attachments;
-use crate::lookups::seconds;
 use crate::orphans::{Unlisted, with_orphans};
 use crate::view::View;
 
-/// All that the tables follow from.
+/// All that the tables follow from, beside the lookups of pods.
 #[derive(Clone, Default)]
 pub(super) struct Inputs {
     pub(super) rules: Option<Arc<NodeRules>>,
     pub(super) orphans: Vec<Unlisted>,
-    /// What the pods had looked up when the pass began.
-    pub(super) book: Arc<Book>,
     pub(super) is_listed: bool,
     pub(super) attachments: Attachments,
     /// The addresses of this node's gateway pods; `None` until they are listed.
@@ -49,6 +47,7 @@ pub(super) struct Outcome {
 pub(super) fn reconcile(
     dataplane: &mut Dataplane,
     inputs: &Inputs,
+    book: &Snapshot,
     views: &watch::Sender<Arc<View>>,
 ) -> Outcome {
     if inputs.is_touched {
@@ -58,9 +57,11 @@ pub(super) fn reconcile(
     let Some(rules) = &inputs.rules else {
         return Outcome { guarded, written: Ok(false), sites: DropSites::new() };
     };
-    let view = View::new(with_orphans(rules.clone(), &inputs.orphans), &inputs.attachments);
-    let view = Arc::new(view.with_lookups(&inputs.book, seconds()));
-    let ruleset = compile(&view, inputs.logs);
+    let view = Arc::new(View::new(with_orphans(rules.clone(), &inputs.orphans), &inputs.attachments));
+    let mut ruleset = compile(&view, inputs.logs);
+    if let Some(table) = &mut ruleset.table {
+        domains::fill(table, &view, book);
+    }
     views.send_replace(view);
     let table = ruleset.table.map(|table| table.with_revision(revision(rules)));
     let written = if inputs.is_adopted { Ok(false) } else { dataplane.write(table) };

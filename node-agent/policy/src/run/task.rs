@@ -24,7 +24,6 @@ use crate::ack::Ack;
 use crate::checkpoint::{Checkpoints, GatewayPods, Objects};
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
-use crate::lookups::seconds;
 use crate::metrics::PolicyMetrics;
 use crate::orphans::checkpoint::OrphanCheckpoint;
 use crate::orphans::{Unlisted, unaccounted, unlisted};
@@ -115,10 +114,10 @@ impl Task {
         let first = attachments.wait_for(Option::is_some).await?.clone();
         self.inputs.attachments = first.unwrap_or_default();
         self.update_orphans(Vec::new()).await?;
-        let (mut update, mut is_due, mut is_for_lookups) = (None, true, false);
+        let (mut update, mut is_due) = (None, true);
         loop {
             if is_due {
-                self.pass(std::mem::take(&mut is_for_lookups)).await?;
+                self.pass().await?;
             }
             if let Some(rules) = self.inputs.rules.as_ref().filter(|_| self.inputs.is_listed) {
                 // Serials begin again after the node had no objects.
@@ -148,10 +147,7 @@ impl Task {
                     (self.inputs.is_touched, self.inputs.is_adopted) = (true, false);
                     true
                 }
-                () = self.outputs.lookups.due() => {
-                    is_for_lookups = self.retry.is_none() && !std::mem::take(&mut self.inputs.is_adopted);
-                    true
-                }
+                () = self.outputs.lookups.due() => !self.write_lookups().await?,
                 Some(()) = OptionFuture::from(self.retry.map(sleep_until)) => true,
                 Some(()) = OptionFuture::from(self.save_retry.map(sleep_until)) => {
                     self.update_orphans(Vec::new()).await?;
@@ -197,8 +193,7 @@ impl Task {
         if !std::mem::replace(&mut self.inputs.is_listed, true) {
             // An earlier agent may have ended between a change and its sweep.
             self.inputs.is_adopted = false;
-            let view =
-                View::new(rules.clone(), &self.inputs.attachments).with_lookups(&self.inputs.book, seconds());
+            let view = View::new(rules.clone(), &self.inputs.attachments);
             self.outputs.views.send_replace(Arc::new(view));
             if !rules.policies.is_empty() {
                 self.outputs.sweep.notify_one();
@@ -245,13 +240,28 @@ impl Task {
         self.inputs.gateways.replace(gateways) != self.inputs.gateways
     }
 
-    /// A pass that `is_for_lookups` alone forbids no open connection.
-    async fn pass(&mut self, is_for_lookups: bool) -> anyhow::Result<()> {
-        self.inputs.book = self.outputs.lookups.take(&self.inputs.attachments);
+    /// Writes only the elements that lookups and their expiry have changed, which forbids no open connection. Returns
+    /// `false` if it takes a whole pass, because the kernel's table is not known or not as expected.
+    async fn write_lookups(&mut self) -> anyhow::Result<bool> {
+        if std::mem::take(&mut self.inputs.is_adopted) {
+            return Ok(false);
+        }
+        let (began, dataplane) = (Instant::now(), self.dataplane.clone());
+        let changes = self.outputs.lookups.take_changes();
+        let is_written = spawn_blocking(move || lock(&dataplane).write_elements(changes)).await?;
+        if is_written {
+            self.outputs.lookups.applied();
+            self.outputs.lookups.pause(began);
+        }
+        Ok(is_written)
+    }
+
+    async fn pass(&mut self) -> anyhow::Result<()> {
+        let book = self.outputs.lookups.take_all(&self.inputs.attachments);
         let (began, inputs) = (Instant::now(), self.inputs.clone());
         let (dataplane, views) = (self.dataplane.clone(), self.outputs.views.clone());
         let Outcome { guarded, written, sites } =
-            spawn_blocking(move || reconcile(&mut lock(&dataplane), &inputs, &views)).await?;
+            spawn_blocking(move || reconcile(&mut lock(&dataplane), &inputs, &book, &views)).await?;
         self.metrics.sync_duration.observe(began.elapsed().as_secs_f64());
 
         let (is_guard_changed, is_table_changed) = (matches!(guarded, Ok(true)), matches!(written, Ok(true)));
@@ -260,11 +270,14 @@ impl Task {
             self.metrics.repairs.inc();
         }
         // The saved rules may lack peers that are allowed by now, so they end no connection.
-        if is_table_changed && self.inputs.is_listed && !is_for_lookups {
+        if is_table_changed && self.inputs.is_listed {
             self.outputs.sweep.notify_one();
         }
         if written.is_ok() && !self.inputs.is_adopted {
-            self.outputs.lookups.applied(&self.inputs.book, began);
+            self.outputs.lookups.applied();
+        } else {
+            // Until a pass succeeds, each lookup causes another one.
+            self.outputs.lookups.pause(began);
         }
         if written.is_ok() {
             let Inputs { attachments, rules, is_listed, .. } = self.inputs.clone();

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::connections::{SILENCE, assert_open, assert_reset, connect};
 use super::network::{Host, Network};
+use crate::Lookups;
 use crate::compile::DropSites;
 use crate::fixtures::{ip, policy, rule, view};
 use crate::sweep::sweep;
@@ -37,7 +38,7 @@ fn change(network: &mut Network, policies: Vec<Value>, servers: &[&str]) -> Drop
     ];
     let view = view(policies, members);
     let sites = network.load(&view);
-    sweep(&Conntrack::default(), &network.node.0, || Arc::clone(&view)).unwrap();
+    sweep(&Conntrack::default(), &network.node.0, || Arc::clone(&view), &Lookups::default()).unwrap();
     sites
 }
 

@@ -9,6 +9,7 @@ use litek8s_kernel::Conntrack;
 use serde_json::{Value, json};
 
 use super::network::{Host, Network, TIMEOUT};
+use crate::Lookups;
 use crate::fixtures::{ip, policy, rule, view};
 use crate::sweep::sweep;
 
@@ -19,7 +20,7 @@ pub(super) const SILENCE: Duration = Duration::from_millis(100);
 fn change(network: &mut Network, policies: Vec<Value>) -> u64 {
     let view = view(policies, Vec::new());
     network.load(&view);
-    sweep(&Conntrack::default(), &network.node.0, || Arc::clone(&view)).unwrap()
+    sweep(&Conntrack::default(), &network.node.0, || Arc::clone(&view), &Lookups::default()).unwrap()
 }
 
 /// Both ends of a connection to `address`, which leads to port 80 of `server`.
