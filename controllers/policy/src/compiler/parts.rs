@@ -61,7 +61,7 @@ impl Item {
     }
 }
 
-/// The items of one part. Only [`Part::Pods`] has other shards than 0.
+/// The items of one part. [`Part::Peers`] has only the shard 0.
 pub(super) type Items = BTreeMap<Shard, Vec<Arc<Item>>>;
 
 /// The content of one object.

@@ -34,6 +34,8 @@ pub struct PolicyStatus {
 #[derive(Debug)]
 pub(super) struct Compiled {
     lowered: Arc<Lowered>,
+    /// Its namespace and name, which choose its shard.
+    pub(super) key: String,
     /// The policy, and the names of its domain sets.
     pub(super) items: Vec<Arc<Item>>,
     generation: i64,
@@ -105,7 +107,13 @@ impl Compiler {
         });
         let items =
             [Content::Policy(lowered.policy.clone())].into_iter().chain(names).map(Item::new).collect();
-        let compiled = Compiled { lowered: Arc::new(lowered), items, generation, nodes: BTreeSet::new() };
+        let compiled = Compiled {
+            lowered: Arc::new(lowered),
+            key: source.to_string(),
+            items,
+            generation,
+            nodes: BTreeSet::new(),
+        };
         self.policies.insert(source.clone(), compiled);
         self.subjects.entry(subjects).or_default().insert(source.clone());
         for node in self.index.nodes_of(subjects).filter(|node| *node != NO_NODE).cloned().collect::<Vec<_>>()

@@ -50,7 +50,7 @@ impl Compiler {
         let stale = self.views.get_mut(node).map(|view| std::mem::take(&mut view.stale));
         for part in stale.into_iter().flatten() {
             let items = match &part {
-                Part::Policies => Items::from([(0, self.policy_items(node))]),
+                Part::Policies => self.policy_items(node),
                 Part::Pods => self.pod_items(node),
                 Part::Peers(other) => Items::from([(0, self.peer_items(node, other))]),
             };
@@ -58,12 +58,19 @@ impl Compiler {
         }
     }
 
-    fn policy_items(&self, node: &str) -> Vec<Arc<Item>> {
+    fn policy_items(&self, node: &str) -> Items {
         let assigned = self.views.get(node).into_iter().flat_map(|view| view.policies.keys());
         let policies: Vec<_> = assigned.filter_map(|source| self.policies.get(source)).collect();
-        let mut items: Vec<_> = policies.iter().flat_map(|policy| &policy.items).cloned().collect();
-        if self.redirecting.contains(node) && policies.iter().any(|policy| policy.governs_egress()) {
-            items.extend(self.api_service.members().into_iter().map(Content::Members).map(Item::new));
+        let (shards, mut items) =
+            (Shards::new(policies.iter().map(|policy| policy.key.as_str())), Items::new());
+        for policy in &policies {
+            items.entry(shards.find(&policy.key)).or_default().extend_from_slice(&policy.items);
+        }
+        if self.redirecting.contains(node)
+            && policies.iter().any(|policy| policy.governs_egress())
+            && let Some(first) = items.values_mut().next()
+        {
+            first.extend(self.api_service.members().into_iter().map(Content::Members).map(Item::new));
         }
         items
     }

@@ -220,6 +220,23 @@ fn the_largest_policies_fit_into_objects() {
 }
 
 #[test]
+fn a_change_among_a_thousand_policies_rewrites_only_a_few() {
+    let numbered = |number: u16, port: u16| {
+        policy(&format!("p{number}"), "web", json!({"ingress": [{"ports": [{"port": port}]}]}))
+    };
+    let mut world = World::of(&cluster((1..=1000).map(|number| numbered(number, number)).collect()));
+    for number in [7, 1001] {
+        let before = world.compiled().remove("node-0").unwrap();
+        world.compiler.set_policy(&numbered(number, 8080));
+        world.settle();
+        let after = world.compiled().remove("node-0").unwrap();
+        let written = after.iter().filter(|part| before.iter().all(|old| old.digest != part.digest));
+        assert!((1..=17).contains(&written.map(|part| part.policies.len()).sum::<usize>()));
+    }
+    assert_eq!(world.rules("node-0").unwrap().policies.len(), 1001);
+}
+
+#[test]
 fn a_pod_is_written_only_to_the_nodes_that_it_concerns() {
     assert!(World::of(&cluster(Vec::new())).stored.is_empty());
     let mut world = World::of(&cluster(vec![clients_only()]));
