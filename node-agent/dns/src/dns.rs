@@ -15,6 +15,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
+use crate::datagrams::Datagrams;
 use crate::forward::Forwarder;
 use crate::link::{self, Role};
 use crate::metrics::Metrics;
@@ -208,7 +209,7 @@ fn spawn_server(
 ) -> anyhow::Result<oneshot::Receiver<anyhow::Result<()>>> {
     let serve = move || {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            server::serve(udp.try_into()?, tcp.try_into()?, resolver, &shutdown).await;
+            server::serve(Datagrams::new(udp)?, tcp.try_into()?, resolver, &shutdown).await;
             anyhow::Ok(())
         })
     };

@@ -29,6 +29,7 @@ use crate::view::View;
 use cache::{Cache, Entry};
 use exchange::{ExchangeError, exchange};
 use host::HostResolvers;
+pub use host::search_domains;
 
 /// The time for all servers together. It is below the 5 s after which glibc and musl give up.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -87,6 +88,8 @@ pub(crate) struct Forwarder {
     cache: Mutex<Cache>,
     open: Mutex<HashMap<Question, Arc<OnceCell<Entry>>>>,
     limiter: Limiter<Servers>,
+    /// Keeps a client that asks for ever new names from taking all questions to a list of servers.
+    shares: Limiter<(Servers, IpAddr)>,
     /// Servers that have failed, and until when they are asked last.
     demoted: Mutex<HashMap<SocketAddr, Instant>>,
     warned: Mutex<Option<Instant>>,
@@ -100,6 +103,7 @@ impl Forwarder {
             cache: Mutex::default(),
             open: Mutex::default(),
             limiter: Limiter::new(MAX_QUESTIONS.0, MAX_QUESTIONS.1),
+            shares: Limiter::new(MAX_QUESTIONS.0, MAX_QUESTIONS.1),
             demoted: Mutex::default(),
             warned: Mutex::default(),
             metrics,
@@ -127,15 +131,17 @@ impl Forwarder {
         Some(lock(&self.cache).get(question, now)?.answer(&question.query.name, now))
     }
 
-    /// Asks the servers. `None` if too many questions are open.
-    pub(crate) async fn ask(&self, question: &Question) -> Option<Answer> {
-        let (shared, _permit) = {
+    /// Asks the servers on behalf of `client`. `None` if too many questions are open.
+    pub(crate) async fn ask(&self, client: IpAddr, question: &Question) -> Option<Answer> {
+        let (shared, _permits) = {
             let mut open = lock(&self.open);
             match open.get(question) {
                 Some(shared) => (shared.clone(), None),
                 None => {
+                    let free = self.limiter.free(&question.servers);
+                    let share = self.shares.acquire_share((question.servers.clone(), client), free)?;
                     let permit = self.limiter.acquire(question.servers.clone())?;
-                    (open.entry(question.clone()).or_default().clone(), Some(permit))
+                    (open.entry(question.clone()).or_default().clone(), Some((permit, share)))
                 }
             }
         };

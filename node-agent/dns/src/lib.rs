@@ -30,6 +30,7 @@ mod observer;
 mod resolver;
 mod zone;
 
+mod datagrams;
 mod limiter;
 mod link;
 mod metrics;
@@ -41,6 +42,7 @@ mod fixtures;
 
 pub use clients::{Clients, Forwarding};
 pub use dns::{Config, Dns, cleanup};
+pub use forward::search_domains;
 pub use observer::AnswerObserver;
 pub use options::DnsOptions;
 pub use relay::Relay;

@@ -32,15 +32,26 @@ impl<K: Ord + Clone> Limiter<K> {
         Self { total, each, used: Arc::new(Mutex::new(Used { total: 0, by_key: BTreeMap::new() })) }
     }
 
-    /// `None` if either limit is reached.
+    /// `None` if the key has reached its limit, or has as many as are still free. The keys that ask for all they can get
+    /// therefore leave as much for others as each of them has.
     pub(crate) fn acquire(&self, key: K) -> Option<Permit<K>> {
+        self.acquire_share(key, usize::MAX)
+    }
+
+    /// The same for a share of something else, of which `free` are left.
+    pub(crate) fn acquire_share(&self, key: K, free: usize) -> Option<Permit<K>> {
         let mut used = lock(&self.used);
-        if used.total >= self.total || used.by_key.get(&key).is_some_and(|count| *count >= self.each) {
+        if used.by_key.get(&key).copied().unwrap_or(0) >= self.each.min(self.total - used.total).min(free) {
             return None;
         }
         used.total += 1;
         *used.by_key.entry(key.clone()).or_default() += 1;
         Some(Permit { key, used: self.used.clone() })
+    }
+
+    /// How far a key is from its own limit.
+    pub(crate) fn free(&self, key: &K) -> usize {
+        self.each - lock(&self.used).by_key.get(key).copied().unwrap_or(0)
     }
 }
 
@@ -58,6 +69,14 @@ impl<K: Ord> Drop for Permit<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn several_greedy_keys_leave_room_too() {
+        let limiter = Limiter::new(100, 25);
+        let permits: Vec<_> = (0..400).filter_map(|turn| limiter.acquire(turn % 4)).collect();
+        assert_eq!(permits.len(), 80);
+        assert!(limiter.acquire(4).is_some());
+    }
 
     #[test]
     fn one_key_leaves_room_for_others_and_nothing_stays_behind() {

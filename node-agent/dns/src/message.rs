@@ -1,5 +1,7 @@
 //! A client's query and the response to it, on the wire. Pure but for the order of records.
 
+mod simple;
+
 use std::hash::{BuildHasher, RandomState};
 
 use hickory_proto::op::{Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
@@ -114,14 +116,21 @@ impl Envelope {
     /// Replaces the contents of `packet` with the response. What does not fit is left out, and the response says so.
     pub(crate) fn respond(&self, query: Option<Query>, mut answer: Answer, packet: &mut Vec<u8>) {
         shuffle(&mut answer.answers);
-        let mut response = Message::response(self.metadata.id, self.metadata.op_code);
-        response.metadata = Metadata::response_from_request(&self.metadata);
-        response.metadata.response_code = answer.code;
-        response.metadata.authoritative = answer.authoritative;
-        response.metadata.recursion_available = true;
+        let mut metadata = Metadata::response_from_request(&self.metadata);
+        metadata.response_code = answer.code;
+        metadata.authoritative = answer.authoritative;
+        metadata.recursion_available = true;
         // Only for a client that understands the bit (RFC 6840, section 5.8).
-        response.metadata.authentic_data =
-            answer.authentic && (self.metadata.authentic_data || self.dnssec_ok());
+        metadata.authentic_data = answer.authentic && (self.metadata.authentic_data || self.dnssec_ok());
+        if let Some(query) = &query
+            && simple::encode(metadata, query, &answer, self.dnssec_ok, packet).is_some()
+            && packet.len() <= usize::from(self.max_size)
+        {
+            return;
+        }
+
+        let mut response = Message::response(metadata.id, metadata.op_code);
+        response.metadata = metadata;
         response.queries.extend(query);
         response.edns = self.dnssec_ok.map(edns);
         (response.answers, response.authorities) = (answer.answers, answer.authorities);

@@ -12,6 +12,8 @@
 //!   reached its limit.
 //! - `litek8s_dns_configuration_invalid` (gauge): 1 while the DNS ConfigMap contains a mistake.
 
+use std::sync::{Arc, OnceLock};
+
 use hickory_proto::op::ResponseCode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -20,6 +22,19 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 type Label = (&'static str, &'static str);
+
+/// The values of the label `source`, in the order of [`Source`].
+const SOURCES: [&str; 5] = ["cluster", "cache", "forward", "invalid", "overload"];
+/// The values of the label `rcode`. No other code is ever sent.
+const CODES: [(ResponseCode, &str); 7] = [
+    (ResponseCode::NoError, "NOERROR"),
+    (ResponseCode::NXDomain, "NXDOMAIN"),
+    (ResponseCode::FormErr, "FORMERR"),
+    (ResponseCode::ServFail, "SERVFAIL"),
+    (ResponseCode::NotImp, "NOTIMP"),
+    (ResponseCode::Refused, "REFUSED"),
+    (ResponseCode::BADVERS, "BADVERS"),
+];
 
 /// Where a response comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +51,8 @@ pub(crate) enum Source {
 #[derive(Debug, Clone)]
 pub(crate) struct Metrics {
     responses: Family<[Label; 2], Counter>,
+    /// The series of `responses` by source and code, so that a response needs no lock and no hash of its labels.
+    response_series: Arc<[[OnceLock<Counter>; CODES.len() + 1]; SOURCES.len()]>,
     forward_failures: Family<[Label; 1], Counter>,
     pub(crate) forward_duration: Histogram,
     pub(crate) cache_bytes: Gauge,
@@ -48,6 +65,7 @@ impl Metrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let metrics = Self {
             responses: Family::default(),
+            response_series: Arc::default(),
             forward_failures: Family::default(),
             forward_duration: Histogram::new(exponential_buckets(0.001, 4.0, 7)),
             cache_bytes: Gauge::default(),
@@ -86,26 +104,13 @@ impl Metrics {
         metrics
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other code is ever sent")]
     pub(crate) fn responded(&self, source: Source, code: ResponseCode) {
-        let source = match source {
-            Source::Cluster => "cluster",
-            Source::Cache => "cache",
-            Source::Forward => "forward",
-            Source::Invalid => "invalid",
-            Source::Overload => "overload",
-        };
-        let code = match code {
-            ResponseCode::NoError => "NOERROR",
-            ResponseCode::FormErr => "FORMERR",
-            ResponseCode::ServFail => "SERVFAIL",
-            ResponseCode::NXDomain => "NXDOMAIN",
-            ResponseCode::NotImp => "NOTIMP",
-            ResponseCode::Refused => "REFUSED",
-            ResponseCode::BADVERS => "BADVERS",
-            _ => "other",
-        };
-        self.responses.get_or_create(&[("source", source), ("rcode", code)]).inc();
+        let (source, code) = (source as usize, CODES.iter().take_while(|(known, _)| *known != code).count());
+        let series = self.response_series[source][code].get_or_init(|| {
+            let code = CODES.get(code).map_or("other", |(_, name)| name);
+            self.responses.get_or_create(&[("source", SOURCES[source]), ("rcode", code)]).clone()
+        });
+        series.inc();
     }
 
     pub(crate) fn forward_failed(&self, reason: &'static str) {

@@ -14,14 +14,15 @@ fn is_allowed(byte: u8) -> bool {
 
 /// A name from the wire. Labels may hold any byte there, dots too; those become `?`, which no known name has.
 pub(crate) fn text(name: &Name) -> String {
-    let mut text = String::with_capacity(name.len());
+    let mut text = Vec::with_capacity(name.len());
     for label in name {
-        let lower = |&byte: &u8| if is_allowed(byte) { char::from(byte.to_ascii_lowercase()) } else { '?' };
-        text.extend(label.iter().map(lower));
-        text.push('.');
+        text.extend(
+            label.iter().map(|&byte| if is_allowed(byte) { byte.to_ascii_lowercase() } else { b'?' }),
+        );
+        text.push(b'.');
     }
     text.pop();
-    text
+    String::from_utf8(text).unwrap_or_default()
 }
 
 /// A name that a person wrote; `None` if it is not a valid one.

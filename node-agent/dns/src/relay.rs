@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::clients::Clients;
+use crate::datagrams::Datagrams;
 use crate::forward::Forwarder;
 use crate::metrics::Metrics;
 use crate::options::DnsOptions;
@@ -38,6 +39,7 @@ impl Relay {
     ) -> anyhow::Result<Self> {
         let bound = tokio::try_join!(UdpSocket::bind(address), TcpListener::bind(address));
         let (udp, tcp) = bound.with_context(|| format!("failed to listen for DNS at {address}"))?;
+        let udp = Datagrams::new(udp.into_std()?)?;
         let zone = Zone::new(&options.cluster_domain).context("the cluster's domain is not valid")?;
         let metrics = Metrics::new(&mut Registry::default());
         let forwarder = Forwarder::new(options.resolv_conf.clone(), metrics.clone());

@@ -123,7 +123,7 @@ impl Resolver {
                     }
                 }
                 Step::Relay(cluster) => break (Source::Forward, self.relay(client, &request, cluster).await),
-                Step::Forward(aliases, question) => match self.forwarder.ask(&question).await {
+                Step::Forward(aliases, question) => match self.forwarder.ask(client, &question).await {
                     Some(answer) => break (Source::Forward, forwarded(&self.view.borrow(), aliases, answer)),
                     None => break (Source::Overload, ResponseCode::Refused.into()),
                 },
@@ -225,7 +225,7 @@ impl Resolver {
                     Forwarding::Unknown => return ResponseCode::ServFail.into(),
                 };
             }
-            let found = self.lookup(&in_cluster(name.clone()).for_alias()).await;
+            let found = self.lookup(client, &in_cluster(name.clone()).for_alias()).await;
             if found.code != ResponseCode::NoError || request.query.query_type == RecordType::CNAME {
                 return found;
             }
@@ -237,13 +237,15 @@ impl Resolver {
             name = target.0.clone();
             aliases.push(alias);
         };
-        behind(aliases, self.lookup(&question).await)
+        behind(aliases, self.lookup(client, &question).await)
     }
 
-    async fn lookup(&self, question: &Question) -> Answer {
+    async fn lookup(&self, client: IpAddr, question: &Question) -> Answer {
         match self.forwarder.cached(question) {
             Some(answer) => answer,
-            None => self.forwarder.ask(question).await.unwrap_or_else(|| ResponseCode::Refused.into()),
+            None => {
+                self.forwarder.ask(client, question).await.unwrap_or_else(|| ResponseCode::Refused.into())
+            }
         }
     }
 

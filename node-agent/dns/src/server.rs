@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use litek8s_daemon::accept::{self, Accepted};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::datagrams::{self, Batch, Datagrams};
 use crate::limiter::Limiter;
 use crate::message::{MAX_DATAGRAM, Transport};
 use crate::resolver::{Outcome, Resolver};
@@ -32,7 +33,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Answers until `shutdown`. What has not been read by then stays in the sockets, for the next agent.
 pub(crate) async fn serve(
-    udp: UdpSocket,
+    udp: Datagrams,
     tcp: TcpListener,
     resolver: Resolver,
     shutdown: &CancellationToken,
@@ -46,37 +47,35 @@ pub(crate) async fn serve(
     let _ = timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await;
 }
 
-async fn serve_udp(socket: Arc<UdpSocket>, resolver: &Arc<Resolver>, tasks: &TaskTracker) {
-    let deferred = Limiter::<IpAddr>::new(MAX_DEFERRED.0, MAX_DEFERRED.1);
-    // One byte more shows that a query is too long.
-    let (mut packet, mut response) = (vec![0; usize::from(MAX_DATAGRAM) + 1], Vec::new());
+async fn serve_udp(socket: Arc<Datagrams>, resolver: &Arc<Resolver>, tasks: &TaskTracker) {
+    let (deferred, mut batch) = (Limiter::<IpAddr>::new(MAX_DEFERRED.0, MAX_DEFERRED.1), Batch::new());
     loop {
-        let (length, client) = match socket.recv_from(&mut packet).await {
-            Ok(received) => received,
-            Err(error) => {
-                tracing::warn!(%error, retry = true, "failed to receive a DNS query, retrying");
-                tokio::time::sleep(RETRY).await;
-                continue;
-            }
-        };
-        match resolver.handle(client.ip(), &packet[..length], Transport::Udp, &mut response) {
-            Outcome::Responded => {}
-            Outcome::Ignored => continue,
-            Outcome::Deferred(request) => match deferred.acquire(client.ip()) {
-                None => resolver.refuse(request, &mut response),
-                Some(permit) => {
-                    let (socket, resolver) = (socket.clone(), resolver.clone());
-                    tasks.spawn(async move {
-                        let (_permit, mut response) = (permit, Vec::new());
-                        resolver.finish(client.ip(), request, &mut response).await;
-                        let _ = socket.send_to(&response, client).await;
-                    });
-                    continue;
-                }
-            },
+        if let Err(error) = socket.receive(&mut batch).await {
+            tracing::warn!(%error, retry = true, "failed to receive a DNS query, retrying");
+            tokio::time::sleep(RETRY).await;
+            continue;
         }
-        // A datagram may get lost, and the client asks again.
-        let _ = socket.send_to(&response, client).await;
+        for (sender, packet, response) in batch.queries() {
+            let Some(client) = datagrams::ip(sender) else { continue };
+            let Outcome::Deferred(request) = resolver.handle(client, packet, Transport::Udp, response) else {
+                continue;
+            };
+            let Some(permit) = deferred.acquire(client) else {
+                resolver.refuse(request, response);
+                continue;
+            };
+            let (socket, resolver, sender) = (socket.clone(), resolver.clone(), *sender);
+            tasks.spawn(async move {
+                let (_permit, mut response) = (permit, Vec::new());
+                resolver.finish(client, request, &mut response).await;
+                socket.send(&sender, &response);
+            });
+        }
+        socket.respond(&batch);
+        // More queries are waiting, and the other tasks need their turn.
+        if batch.is_full() {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

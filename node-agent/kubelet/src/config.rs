@@ -29,7 +29,7 @@ use litek8s_image::Image;
 use litek8s_runtime::{ContainerConfig, ContainerId, ContainerSpec};
 use litek8s_volume::sub_path;
 
-pub(crate) use dns::uses_cluster_dns;
+pub(crate) use dns::needs_cluster_dns;
 pub(crate) use env::{outdated as outdated_variables, references as variable_sources};
 pub(crate) use mounts::remove_sandbox_files;
 pub use process::probe_command;

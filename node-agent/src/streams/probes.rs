@@ -7,9 +7,11 @@ mod dns;
 mod exchange;
 mod gateway;
 mod host_network;
+mod search_domains;
 mod target_ports;
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +53,7 @@ pub(super) struct WithProbes {
     /// The cluster's domain, if this node answers DNS.
     domain: Option<String>,
     forwards: Forwards,
+    resolv_conf: PathBuf,
     service_proxy: bool,
     /// `None` on a node that runs no pods.
     connect_pod: Option<ConnectPod>,
@@ -72,6 +75,7 @@ impl WithProbes {
             client: context.client.clone(),
             domain: dns.dns.then(|| dns.cluster_domain.clone()),
             forwards,
+            resolv_conf: dns.resolv_conf.clone(),
             service_proxy: context.components.proxy.service_proxy,
             connect_pod: (context.components.pods.runtime != RuntimeOption::None).then_some(connect_pod),
             reachability: context.reachability.clone(),
@@ -127,7 +131,13 @@ impl WithProbes {
     }
 
     async fn send(&self, mut probe: Probe) -> Probe {
-        probe.failure = exchange::send(&probe, self.domain.as_deref().unwrap_or_default(), None).await;
+        let is_forwarded = probe.kind == ProbeKind::ForwardedDns;
+        let searched = if is_forwarded { litek8s_dns::search_domains(&self.resolv_conf) } else { Vec::new() };
+        let (failure, wildcard) = tokio::join!(
+            exchange::send(&probe, self.domain.as_deref().unwrap_or_default(), None),
+            search_domains::find_wildcard(probe.target, &searched),
+        );
+        probe.failure = wildcard.or(failure);
         probe
     }
 

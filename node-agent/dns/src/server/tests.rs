@@ -2,16 +2,18 @@
 
 use std::net::SocketAddr;
 
+use futures::FutureExt;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{RData, Record, RecordType};
 use prometheus_client::registry::Registry;
 use proptest::prelude::*;
+use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 use super::*;
 use crate::clients::{Clients, Forwarding};
 use crate::fixtures::{name, seeded, view};
-use crate::forward::Forwarder;
+use crate::forward::{Forwarder, MAX_QUESTIONS};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::view::View;
@@ -34,6 +36,7 @@ async fn listen(resolver: Resolver) -> (SocketAddr, SocketAddr) {
     let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());
+    let udp = Datagrams::new(udp.into_std().unwrap()).unwrap();
     tokio::spawn(async move { serve(udp, tcp, resolver, &CancellationToken::new()).await });
     addresses
 }
@@ -161,6 +164,51 @@ async fn a_flood_for_a_silent_forwarder_is_refused_and_the_cluster_still_resolve
         }
     }
     assert!(refused);
+}
+
+#[tokio::test]
+async fn each_query_of_a_burst_gets_its_own_response() {
+    let (udp, _) = start(&watch::Sender::new(view())).await;
+    let clients = [(); 2].map(|()| std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+    // The server shares this thread, so all of these are queued before it reads. The short packets get no response.
+    for number in 0..25 {
+        for (index, client) in clients.iter().enumerate() {
+            client.send_to(&query(&format!("10-0-{index}-{number}.ns.pod.cluster.local")), udp).unwrap();
+            client.send_to(&[0], udp).unwrap();
+        }
+    }
+    for (index, client) in (0..).zip(clients) {
+        client.set_nonblocking(true).unwrap();
+        let (client, mut packet) = (UdpSocket::from_std(client).unwrap(), [0; 512]);
+        for number in 0..25 {
+            let length = timeout(Duration::from_secs(30), client.recv(&mut packet)).await.unwrap().unwrap();
+            let address = Message::from_vec(&packet[..length]).unwrap().answers[0].data.ip_addr();
+            assert_eq!(address, Some([10, 0, index, number].into()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_floods_a_forwarder_leaves_room_for_others() {
+    let view = watch::Sender::new(view());
+    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let data = [("forwarders".to_owned(), format!(". {}", silent.local_addr().unwrap()))];
+    view.send_modify(|view| view.settings = Settings::parse(&data.into(), "cluster.local", &[]).unwrap());
+    let (resolver, mut open) = (&resolver(&view), Vec::new());
+    let mut is_forwarded = |client: [u8; 4], number: usize| {
+        let (packet, mut response) = (query(&format!("{number}.example")), Vec::new());
+        let Outcome::Deferred(request) =
+            resolver.handle(client.into(), &packet, Transport::Udp, &mut response)
+        else {
+            panic!("the name is outside")
+        };
+        let mut asked = Box::pin(async move { resolver.finish(client.into(), request, &mut response).await });
+        let is_waiting = asked.as_mut().now_or_never().is_none();
+        open.push(asked);
+        is_waiting
+    };
+    assert_eq!((0..300).filter(|number| is_forwarded([10, 42, 0, 2], *number)).count(), MAX_QUESTIONS.1 / 2);
+    assert!(is_forwarded([10, 42, 0, 3], 300));
 }
 
 #[tokio::test(start_paused = true)]

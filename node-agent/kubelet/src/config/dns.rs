@@ -41,6 +41,11 @@ impl HostResolver {
         }
         resolver
     }
+
+    /// Whether the host has name servers, but a pod with a network of its own can reach none, as in a Docker container.
+    fn is_out_of_reach(&self) -> bool {
+        !self.for_pod(true).nameservers.is_empty() && self.for_pod(false).nameservers.is_empty()
+    }
 }
 
 #[derive(Default)]
@@ -122,7 +127,20 @@ fn distinct(words: &[String]) -> impl Iterator<Item = &str> {
         .map(|(_, word)| word.as_str())
 }
 
-pub(crate) fn uses_cluster_dns(pod: &Pod) -> bool {
+/// Whether the pod's file names the cluster's DNS. With `dnsPolicy: Default` it does only if the host's servers are out
+/// of the pod's reach, because the cluster's DNS can ask them from the host's network.
+pub(crate) fn needs_cluster_dns(pod: &Pod, resolv_conf: &Path) -> bool {
+    is_cluster_first(pod) || (inherits_name_servers(pod) && HostResolver::read(resolv_conf).is_out_of_reach())
+}
+
+fn inherits_name_servers(pod: &Pod) -> bool {
+    let spec = pod_spec(pod);
+    let has_own =
+        spec.dns_config.iter().flat_map(|config| config.nameservers.iter().flatten()).next().is_some();
+    spec.dns_policy.as_deref() == Some("Default") && spec.host_network != Some(true) && !has_own
+}
+
+fn is_cluster_first(pod: &Pod) -> bool {
     let spec = pod_spec(pod);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && spec.host_network != Some(true))
@@ -134,7 +152,7 @@ pub(super) fn resolv_conf(pod: &Pod, context: &PodContext, host: &HostResolver) 
     let host_network = spec.host_network == Some(true);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     let mut resolver = if policy == "None" { Resolver::default() } else { host.for_pod(host_network) };
-    if uses_cluster_dns(pod) && !context.cluster_dns.is_empty() {
+    if is_cluster_first(pod) && !context.cluster_dns.is_empty() {
         let zone = &context.cluster_domain;
         let searches = [format!("{}.svc.{zone}", namespace(pod)), format!("svc.{zone}"), zone.clone()];
         resolver = Resolver {
@@ -142,6 +160,8 @@ pub(super) fn resolv_conf(pod: &Pod, context: &PodContext, host: &HostResolver) 
             searches: searches.into_iter().filter(|_| !zone.is_empty()).chain(resolver.searches).collect(),
             options: vec!["ndots:5".to_owned()],
         };
+    } else if inherits_name_servers(pod) && host.is_out_of_reach() {
+        resolver.nameservers = context.cluster_dns.iter().map(IpAddr::to_string).collect();
     }
     if let Some(config) = &spec.dns_config {
         resolver.merge(config);
@@ -210,6 +230,24 @@ mod tests {
         assert_eq!(warnings(3, 32), "");
         assert!(warnings(4, 32).ends_with("the applied nameserver line is: 192.0.2.1 192.0.2.2 192.0.2.3"));
         assert!(warnings(3, 33).starts_with("Search Line limits") && warnings(3, 33).ends_with(" d31 d32"));
+    }
+
+    #[test]
+    fn the_default_policy_gets_the_cluster_dns_only_in_place_of_unreachable_servers() {
+        let render = |spec: Value, own: &str| {
+            resolv_conf(
+                &pod(spec),
+                &context(),
+                &HostResolver { own: own.to_owned(), upstream: String::new() },
+            )
+            .0
+        };
+        let (docker, default) = ("nameserver 127.0.0.11\noptions ndots:0\n", json!({"dnsPolicy": "Default"}));
+        assert_eq!(render(default.clone(), docker), "nameserver 10.43.0.10\noptions ndots:0\n");
+        assert_eq!(render(default, ""), "");
+        assert_eq!(render(json!({"dnsPolicy": "Default", "hostNetwork": true}), docker), docker);
+        let own = json!({"dnsPolicy": "Default", "dnsConfig": {"nameservers": ["192.0.2.1"]}});
+        assert_eq!(render(own, docker), "nameserver 192.0.2.1\noptions ndots:0\n");
     }
 
     /// coredns/coredns#2087.

@@ -273,7 +273,7 @@ impl Operations {
 
     /// The cluster's name servers, if the pod uses them.
     async fn name_servers(&self) -> Result<Vec<IpAddr>, Failure> {
-        if !config::uses_cluster_dns(&self.pod) {
+        if !config::needs_cluster_dns(&self.pod, &self.context.resolv_conf) {
             return Ok(Vec::new());
         }
         let server = self.host.dns.name_server(&self.context.pod_ips).await;

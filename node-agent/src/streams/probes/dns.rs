@@ -1,4 +1,4 @@
-//! One DNS query over UDP (RFC 1035, section 4.1), of whose response only the code is read.
+//! One DNS query over UDP (RFC 1035, section 4.1), of whose response only the header is read.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ const HEADER: [u8; 12] = [0x6c, 0x38, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
 const CLASS_IN: u16 = 1;
 const RETRANSMIT: Duration = Duration::from_secs(2);
 
-/// Succeeds if the response's code is NOERROR. The query is repeated until there is a response, so the caller sets a
+/// Returns whether the response has records, if its code is NOERROR. The query is repeated until there is a response, so the caller sets a
 /// time limit.
-pub(super) async fn query(socket: &UdpSocket, name: &str, record_type: u16) -> Result<(), ProbeFailure> {
+pub(super) async fn query(socket: &UdpSocket, name: &str, record_type: u16) -> Result<bool, ProbeFailure> {
     let mut response = [0; HEADER.len()];
     loop {
         socket.send(&encode(name, record_type)).await?;
@@ -35,10 +35,10 @@ fn encode(name: &str, record_type: u16) -> Vec<u8> {
     message
 }
 
-fn outcome(response: &[u8]) -> Result<(), ProbeFailure> {
+fn outcome(response: &[u8]) -> Result<bool, ProbeFailure> {
     let code = response.get(3).filter(|_| response.starts_with(&HEADER[..2])).map(|flags| flags & 0x0f);
     Err(ProbeFailure::Failed(match code {
-        Some(0) => return Ok(()),
+        Some(0) => return Ok(response.get(6..8).is_some_and(|answers| answers != [0, 0])),
         Some(2) => "SERVFAIL".to_owned(),
         Some(3) => "NXDOMAIN".to_owned(),
         Some(5) => "REFUSED".to_owned(),
@@ -55,7 +55,8 @@ mod tests {
     fn a_query_has_its_labels_and_a_response_its_code() {
         assert_eq!(&encode("a.bc.", TYPE_A)[12..], b"\x01a\x02bc\0\0\x01\0\x01");
         assert_eq!(&encode(".", TYPE_NS)[12..], [0, 0, 2, 0, 1]);
-        assert_eq!(outcome(&[0x6c, 0x38, 0x81, 0x80]), Ok(()));
+        assert_eq!(outcome(&[0x6c, 0x38, 0x81, 0x80, 0, 1, 0, 0]), Ok(false));
+        assert_eq!(outcome(&[0x6c, 0x38, 0x81, 0x80, 0, 1, 0, 2]), Ok(true));
         assert_eq!(outcome(&[0x6c, 0x38, 0x81, 0x82]), Err(ProbeFailure::Failed("SERVFAIL".into())));
         assert!(outcome(&[0, 0, 0x81, 0x80]).is_err() && outcome(&[0x6c]).is_err());
     }

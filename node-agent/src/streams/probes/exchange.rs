@@ -1,7 +1,7 @@
 //! Sends one probe, from the node's network namespace or from a pod's.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 use litek8s_kernel::Netns;
@@ -27,13 +27,23 @@ async fn exchange(probe: &Probe, domain: &str, pod: Option<&Netns>) -> Result<()
         let socket = open(pod, || if target.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() })?;
         return socket.connect(target).await.map(drop).map_err(ProbeFailure::from);
     };
+    ask(target, &name, record_type, pod).await.map(drop)
+}
+
+/// Returns whether the name server at `target` has records for the name.
+pub(super) async fn ask(
+    target: SocketAddr,
+    name: &str,
+    record_type: u16,
+    pod: Option<&Netns>,
+) -> Result<bool, ProbeFailure> {
     let any: IpAddr =
         if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = open(pod, || std::net::UdpSocket::bind((any, 0)))?;
     socket.connect(target)?;
     socket.set_nonblocking(true)?;
     let socket = UdpSocket::from_std(socket)?;
-    dns::query(&socket, &name, record_type).await
+    dns::query(&socket, name, record_type).await
 }
 
 /// A socket stays in the namespace in which it was created.
