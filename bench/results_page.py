@@ -47,6 +47,7 @@ CHAPTERS = {
         ("Virtual IPs", "src/scenario/vip.rs", "vip"),
         ("The client's address", "src/scenario/client_address.rs", "client-address"),
         ("Policy changes", "pods/policy.py", "policy"),
+        ("DNS, lookups and many policies", "pods/names.py", "names"),
         ("Large policies", "pods/policy_connections.py", "policy-connections"),
     ],
     "Storage": [

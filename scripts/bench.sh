@@ -21,6 +21,7 @@ declare -A programs=(
     [first-pod]=bench/pods/first_pod.py
     [install-agents]=bench/cluster/install_agents.py
     [migrate-check]=bench/migrate/migrate_check.py
+    [names]=bench/pods/names.py
     [notifications]=bench/endurance/notifications.py
     [outages]=bench/outages/outages.py
     [pods]=bench/pods/run.py

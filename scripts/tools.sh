@@ -231,6 +231,7 @@ debian_packages() {
     done <<-'END'
 		crun crun
 		/usr/lib/cni/bridge containernetworking-plugins
+		/usr/sbin/dnsmasq dnsmasq-base
 		dnsperf dnsperf
 		iperf3 iperf3
 		iptables iptables
