@@ -6,6 +6,9 @@ use std::fmt;
 use litek8s_reconcile::strconv::quote;
 use serde_json::Value;
 
+/// The most bytes of a rejected value that an error repeats. kube-apiserver has no such limit.
+const MAX_SHOWN: usize = 1024;
+
 /// A path into an object. Each part borrows its parent, so that walking an object allocates nothing until there is an
 /// error.
 #[derive(Debug, Clone, Copy)]
@@ -234,7 +237,7 @@ impl FieldError {
         let mut text = self.kind.text().to_owned();
         if let (Some(value), true) = (&self.bad_value, self.shows_value()) {
             text.push_str(": ");
-            text.push_str(&shown(value));
+            text.push_str(&shortened(shown(value)));
         }
         if !self.detail.is_empty() {
             text.push_str(": ");
@@ -285,6 +288,14 @@ fn shown(value: &Value) -> String {
     }
 }
 
+fn shortened(text: String) -> String {
+    if text.len() <= MAX_SHOWN {
+        return text;
+    }
+    let (start, rest) = text.split_at(text.floor_char_boundary(MAX_SHOWN));
+    format!("{start}... ({} more bytes)", rest.len())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -324,6 +335,15 @@ mod tests {
         ];
         for (error, text) in cases {
             assert_eq!(error.to_string(), text);
+        }
+    }
+
+    #[test]
+    fn a_huge_value_is_not_repeated_in_full() {
+        let text = FieldError::invalid("a", "x".repeat(1 << 20), "too odd").to_string();
+        assert!(text.len() < 1100 && text.ends_with("x... (1047554 more bytes): too odd"), "{text}");
+        for value in [json!("é".repeat(1 << 16)), json!(vec![7; 1 << 16])] {
+            assert!(FieldError::duplicate("a", value).to_string().len() < 1100);
         }
     }
 
