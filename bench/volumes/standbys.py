@@ -1,7 +1,8 @@
 """Standby copies between two nodes of a LAN. pgbench runs as fast as it can on a database of 1 GB, first without a
 standby and then with one. The standby's node has one core, and everything else shares the other. The data that a death
 would lose is the standby's age, sampled twice a second during that run. Then the node is drained twice, and loses its
-power once. The other rows come from volumes that nothing writes to, on new clusters.
+power once. The other rows come from volumes that nothing writes to, on new clusters. The backups go to a folder of
+the volume's node, and each figure is the fastest of four runs of the whole command.
 
 A drain's downtime lasts from the end of the old PostgreSQL to the first command of the new container. At the death, the
 loss is the time from the newest transaction that survived to the power cut. The pause is the mean of those that the
@@ -254,16 +255,24 @@ def idle_rows(binary: Path, files: int, standbys: int, seconds: int) -> Iterator
     yield Row(f"the agents' additional memory for {standbys} standbys", "MiB", [after - before])
 
 
-def backup_rows(binary: Path, megabytes: int) -> Iterator[Row]:
+def backup_rows(binary: Path, megabytes: int, files: int) -> Iterator[Row]:
     with TemporaryDirectory(dir="/var/tmp") as folder, running(binary) as node:
         backups, api = Backups(node, Path(folder)), PodApi(node.kubeconfig)
         create_claims(api, ["unchanged"], "local-path", f"{megabytes}M")
         api.start_specs({"unchanged": pod_spec(["unchanged"])})
         fill = f"head -c {megabytes}000000 /dev/urandom >/unchanged/file; sync -f /unchanged"
         node.kubectl("exec", "unchanged", "--", "sh", "-ec", fill)
-        # The first of each reads everything.
-        ours, plain = (min(run("unchanged").seconds for _ in range(4)) for run in (backups.ours, backups.plain))
-    yield Row(f"a backup of an unchanged claim of {megabytes:,} MB, beside plain restic", "s", [ours, plain])
+
+        def fastest() -> list[float]:
+            """They take turns. The first backup of each reads all that is new."""
+            turns = [(backups.ours("unchanged").seconds, backups.plain("unchanged").seconds) for _ in range(4)]
+            return [min(side) for side in zip(*turns, strict=True)]
+
+        one_file = fastest()
+        backups.add_files("unchanged", files)
+        many_files = fastest()
+    yield Row(f"a backup of an unchanged claim of {megabytes:,} MB, beside plain restic", "s", one_file)
+    yield Row(f"… with {files:,} further files", "s", many_files)
 
 
 def main() -> None:
@@ -272,14 +281,15 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=40, help="of each run of pgbench; idle ones take half as long")
     parser.add_argument("--files", type=int, default=200_000, help="the files of the volume that has many")
     parser.add_argument("--standbys", type=int, default=20, help="how many the memory is measured for")
+    parser.add_argument("--only-backups", action="store_true", help="leave out the rows about standbys")
     options = parse_options(parser)
 
     def measure(binary: Path) -> Table:
-        rows = [
-            *database_rows(binary, options.megabytes, options.seconds),
-            *idle_rows(binary, options.files, options.standbys, options.seconds // 2),
-            *backup_rows(binary, options.megabytes),
-        ]
+        rows: list[Row] = []
+        if not options.only_backups:
+            rows += database_rows(binary, options.megabytes, options.seconds)
+            rows += idle_rows(binary, options.files, options.standbys, options.seconds // 2)
+        rows += backup_rows(binary, options.megabytes, options.files // 4)
         return Table(["litek8s", "beside"], rows, [restic_note()])
 
     write_result("standbys", options, measure)

@@ -13,13 +13,15 @@ use litek8s_crds::backup::{
 use litek8s_daemon::errln;
 use litek8s_protocol::backup::name_some;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::bind::Claim;
 use crate::progress::{Meter, describe};
 use crate::repository::jobs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// At first the status is read more often, so that the command ends soon after a short backup.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(25);
 const SERVER: &str = "the server";
 
 #[derive(Debug, Default, clap::Args)]
@@ -42,8 +44,9 @@ impl Run {
         }
         let mut meter = Meter::new();
         request(client, &claims, &mut meter).await?;
+        let began = Instant::now();
         let config = loop {
-            sleep(POLL_INTERVAL).await;
+            sleep((began.elapsed() / 20).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL)).await;
             let config = jobs::retry(|| jobs::config(client)).await?;
             let is_done =
                 if claims.is_empty() { config.is_settled() } else { config.is_settled_for(&claims) };

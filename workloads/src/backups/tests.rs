@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_crds::backup::{
     ANNOTATION_REQUEST, BACKED_UP, BackupConfig, BackupConfigStatus, MAINTAINED, READY,
 };
-use litek8s_protocol::backup::{Outcome, Reason, Saved, Snapshot, Tags, Task};
+use litek8s_protocol::backup::{Job, Outcome, Reason, Saved, Snapshot, Tags, Task};
 use litek8s_protocol::local_path::NODE;
 use litek8s_store::{Command, Entry, Limits, ObjectKey, Precondition, Store};
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ struct World {
     log: Vec<String>,
     events: Vec<Event>,
     /// By ID: its line of the log, and when it ends.
-    running: BTreeMap<String, (String, Task, Timestamp)>,
+    running: BTreeMap<String, (String, Job, Timestamp)>,
     /// Jobs whose line contains the text fail.
     fault: Option<(&'static str, Cause)>,
     /// Jobs whose line contains the text take so long instead of a second.
@@ -176,7 +176,7 @@ impl World {
     fn step(&mut self) -> Option<Timestamp> {
         let ended = self.running.clone().into_iter().filter(|(_, job)| job.2 <= self.now).collect::<Vec<_>>();
         let reports =
-            ended.into_iter().map(|(id, (line, task, _))| (id, Report::Ended(self.execute(&line, task))));
+            ended.into_iter().map(|(id, (line, job, _))| (id, Report::Ended(self.execute(&line, job))));
         let reports = reports.collect();
         let mut decision = decide(&self.store.view(), &reports, self.now).unwrap();
         self.events.append(&mut decision.events);
@@ -187,7 +187,7 @@ impl World {
             let Some(start) = decision.starts.remove(&job.id) else { continue };
             let line = format!("{} {}", job.node, describe(&start.job.task));
             let duration = self.slow.filter(|slow| line.contains(slow.0)).map_or("1s", |slow| slow.1);
-            self.running.insert(job.id.clone(), (line.clone(), start.job.task, self.now + span(duration)));
+            self.running.insert(job.id.clone(), (line.clone(), start.job, self.now + span(duration)));
             self.log.push(line);
         }
         if decision.status == self.status() {
@@ -198,7 +198,7 @@ impl World {
         None
     }
 
-    fn execute(&mut self, line: &str, task: Task) -> Result<Outcome, Cause> {
+    fn execute(&mut self, line: &str, Job { task, known_id, .. }: Job) -> Result<Outcome, Cause> {
         if let Some((_, cause)) = self.fault.as_ref().filter(|fault| line.contains(fault.0)) {
             return Err(cause.clone());
         }
@@ -208,6 +208,7 @@ impl World {
         let snapshots = self.repository.as_mut().ok_or(Cause::new(Reason::NotFound, "no config file"))?;
         let mut outcome = Outcome::default();
         (outcome.repository_id, outcome.snapshots) = (self.repository_id.to_owned(), snapshots.clone());
+        outcome.snapshots.retain(|_| known_id.as_deref() != Some(self.repository_id));
         outcome.snapshots.sort_by_key(|it| it.time.0);
         if let Task::Forget { ids, .. } = task {
             snapshots.retain(|it| !ids.contains(&it.id));

@@ -21,13 +21,16 @@ pub struct Job {
     /// The most bytes a second that restic sends to the repository.
     #[serde(default, rename = "uploadLimit", skip_serializing_if = "Option::is_none")]
     pub upload_limit: Option<u64>,
+    /// If the repository has this ID, [`Task::Open`] need not list its snapshots, which saves a run of restic.
+    #[serde(default, rename = "knownId", skip_serializing_if = "Option::is_none")]
+    pub known_id: Option<String>,
 }
 
 impl Job {
     /// `task` on `repository`.
     #[must_use]
     pub fn new(repository: Repository, task: Task) -> Self {
-        Self { repository, task, ticket: None, upload_limit: None }
+        Self { repository, task, ticket: None, upload_limit: None, known_id: None }
     }
 }
 

@@ -7,6 +7,7 @@ mod check;
 mod command;
 mod consistent;
 mod diagnosis;
+mod known_folder;
 mod operations;
 mod process;
 mod repair;
@@ -16,5 +17,6 @@ mod upload;
 
 pub use command::Command;
 pub use consistent::{Parents, Source, WhileFrozen, Workload};
+pub use known_folder::KnownFolder;
 pub use restic::Restic;
 pub use restore::Selection;

@@ -3,13 +3,13 @@
 
 use std::future::pending;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use litek8s_protocol::backup::{Failure, Job, Outcome, Phase, Progress, Reason, Saved, Task};
-use litek8s_restic::Restic;
+use litek8s_restic::{KnownFolder, Restic};
 use tokio::runtime;
 use tokio::sync::oneshot;
 
@@ -26,10 +26,13 @@ use crate::volumes::local_path::restore;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 const ROOM_INTERVAL: Duration = Duration::from_millis(200);
 
+static KNOWN_FOLDER: LazyLock<KnownFolder> = LazyLock::new(KnownFolder::default);
+
 struct Work {
     host: Arc<Host>,
     handle: Handle,
     task: Task,
+    known_id: Option<String>,
     /// The repository, if it is on this node.
     folder: Option<PathBuf>,
     spool: Option<Spool>,
@@ -61,6 +64,7 @@ pub(super) async fn run(
         host,
         handle: handle.clone(),
         task: job.task,
+        known_id: job.known_id,
         folder,
         spool,
         runtime: runtime::Handle::current(),
@@ -134,14 +138,20 @@ impl Work {
         result
     }
 
+    fn repository_id(&self, restic: &Restic) -> Result<String, Failure> {
+        let restic = restic.clone().with_idle_timeout(OPEN_TIMEOUT);
+        self.folder.as_ref().map_or_else(|| restic.id(), |folder| KNOWN_FOLDER.id(&restic, folder))
+    }
+
     fn perform(&self, restic: &Restic) -> Result<Outcome, Failure> {
         let Self { host, handle, runtime, .. } = self;
         let mut outcome = Outcome::default();
         match (&self.task, &self.spool) {
-            (Task::Open { init }, _) => match restic.clone().with_idle_timeout(OPEN_TIMEOUT).id() {
+            (Task::Open { init }, _) => match self.repository_id(restic) {
                 Err(failure) if *init && failure.reason == Reason::NotFound => {
                     outcome.repository_id = restic.init().and_then(|()| restic.id())?;
                 }
+                Ok(id) if self.known_id.as_ref() == Some(&id) => outcome.repository_id = id,
                 id => (outcome.repository_id, outcome.snapshots) = (id?, restic.snapshots()?),
             },
             (Task::Backup(request), _) => {

@@ -91,6 +91,14 @@ impl Pass<'_> {
         tags
     }
 
+    /// Whether opening the known repository must list its snapshots. That only finds the last backups which the status
+    /// lacks, so a run whose tasks all have theirs does not wait for it.
+    fn needs_listing(&self) -> bool {
+        let tasks = self.status.claims.values().chain([&self.status.server]);
+        let mut due = tasks.filter(|task| task.pending).peekable();
+        due.peek().is_none() || due.any(|task| task.last_backup.is_none())
+    }
+
     /// With invalid settings the tasks are left pending, and then fail for that obstacle.
     pub(super) fn start(&mut self, parts: &[Part], node: &str, phase: &str, task: wire::Task) {
         let job = self.settings.as_ref().ok().map(|settings| {
@@ -104,6 +112,9 @@ impl Pass<'_> {
             };
             let mut request = wire::Job::new(settings.repository.clone(), task);
             request.upload_limit = settings.upload_limit;
+            if parts == [Part::Repository] && !self.needs_listing() {
+                request.known_id = Some(self.status.repository_id.clone());
+            }
             self.starts.insert(
                 job.id.clone(),
                 Start { job: request, passphrase: settings.passphrase.clone().unwrap_or_default() },

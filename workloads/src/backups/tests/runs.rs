@@ -113,6 +113,19 @@ fn a_request_during_a_backup_gets_a_later_one() {
 }
 
 #[test]
+fn a_run_lists_the_repository_first_only_for_a_claim_without_a_known_backup() {
+    for (request, known_id) in [("1 app/db", Some("r1")), ("1 app/db app/new", None), ("1", None)] {
+        let mut world = World::backed_up();
+        world.add_claim("new", "new", "a");
+        world.request(request);
+        world.step();
+        let jobs =
+            Vec::from_iter(world.running.values().map(|(line, job, _)| (&**line, job.known_id.as_deref())));
+        assert_eq!(jobs, [("a open", known_id)], "{request}");
+    }
+}
+
+#[test]
 fn a_suspended_config_runs_each_request_once() {
     let mut world = World::new();
     world.spec(json!({"suspend": true}));

@@ -106,3 +106,24 @@ mod long {
         assert_fails(fixture.back_up(&mut |_| {}), Reason::Damaged);
     }
 }
+
+#[test]
+fn the_id_of_a_folder_is_remembered_until_the_password_a_key_or_the_repository_changes() {
+    let (fixture, known) = (Fixture::new(""), litek8s_restic::KnownFolder::default());
+    let folder = fixture.path("repository");
+    let first = known.id(&fixture.restic, &folder).unwrap();
+    // This one cannot start restic.
+    let cancel = tokio_util::sync::CancellationToken::new();
+    cancel.cancel();
+    assert_eq!(known.id(&fixture.restic.clone().with_cancel(cancel), &folder).unwrap(), first);
+
+    let reason = |restic| known.id(restic, &folder).unwrap_err().reason;
+    let mistyped = restic(folder.to_str().unwrap(), "hunter3");
+    assert_eq!(reason(&mistyped), Reason::WrongPassword);
+    fixture.shell("rm ../repository/keys/*");
+    assert_eq!(reason(&fixture.restic), Reason::WrongPassword);
+    fixture.shell("rm -r ../repository");
+    assert_eq!(reason(&fixture.restic), Reason::NotFound);
+    fixture.restic.init().unwrap();
+    assert_ne!(known.id(&fixture.restic, &folder).unwrap(), first);
+}
