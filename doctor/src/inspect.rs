@@ -47,8 +47,7 @@ pub use public_ports::{PublicPorts, is_public};
 pub use quotation::Quotation;
 use snapshot::vips::VipSnapshot;
 pub use snapshot::{Access, Listed, Scope, Snapshot, Update};
-pub(crate) use standbys::current_status;
-pub use standbys::{Divergence, Failover, FailoverMember, Standby, bound_claim};
+pub use standbys::{Divergence, Failover, FailoverMember, Standby, bound_claim, current_status};
 pub use wrap::print_wrapped;
 
 /// Flags of every question.

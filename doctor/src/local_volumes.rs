@@ -198,14 +198,21 @@ fn orphan(
     };
     let message =
         format!("the directory has {what} of the PVC {claim}, and no PersistentVolume uses it{writes}");
-    Some(
-        Finding::new(Severity::Warning, Area::Runtime, format!("Directory {copy}"), reason, message)
-            .with_cure(fix),
-    )
+    let finding =
+        Finding::new(Severity::Warning, Area::Runtime, format!("Directory {copy}"), reason, message);
+    // Each of those commands needs the directory's node.
+    Some(match cluster.states.failed(copy.node) {
+        Some(_) => {
+            let fix = format!("bring {} back online to read, use or discard this directory", copy.node);
+            finding.with_cure(fix).caused_by(copy.node)
+        }
+        None => finding.with_cure(fix),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use litek8s_protocol::failover::CONDITION_REACHABLE;
     use litek8s_protocol::local_path::NODE;
     use litek8s_protocol::local_path::inventory::{GENERATION, INVENTORY};
     use litek8s_protocol::local_path::standby::{DIVERGED, STATUS};
@@ -213,6 +220,7 @@ mod tests {
 
     use super::*;
     use crate::fixture::{all, cluster};
+    use crate::inspect::NodeStates;
 
     const PATH: &str = "/s/pvc-1_n_db";
 
@@ -263,6 +271,33 @@ mod tests {
             let found = report.findings.first();
             assert_eq!(found.map(|it| &*it.reason), expected.map(|it| it.0));
             assert!(found.zip(expected).is_none_or(|(found, (_, words))| found.message.contains(words)));
+        }
+    }
+
+    #[test]
+    fn no_command_is_offered_for_a_directory_on_a_dead_node() {
+        let diverged = json!([{"node": "b", "path": PATH, "moment": "2026-01-01T00:00:00Z"}]).to_string();
+        let inventory = json!({"entries": {PATH: "pvc-1"}}).to_string();
+        let dead = json!({"type": CONDITION_REACHABLE, "status": "False", "reason": "Dead"});
+        for (name, key, reason) in [
+            ("pvc-1", DIVERGED, "DivergedCopy"),
+            ("pvc-1", "x", "OlderCopy"),
+            ("pvc-2", "x", "OrphanedVolume"),
+        ] {
+            let (mut cluster, mut report) = (cluster(&[]), Report::default());
+            cluster.nodes = all(json!([{"metadata": {"name": "a"}},
+                {"metadata": {"name": "b", "annotations": {INVENTORY: inventory}}, "status": {"conditions": [dead]}}]));
+            cluster.states = NodeStates::without_leases(&cluster.nodes[..]);
+            cluster.volumes = all(json!([{"spec": {"local": {"path": PATH}},
+                "metadata": {"name": name, "annotations": {NODE: "a", GENERATION: "7", key: diverged}}}]));
+            check(&cluster, &mut report);
+            let found = &report.findings[0];
+            assert_eq!((&*found.reason, found.cause()), (reason, Some("b")));
+            assert!(
+                found.cure.starts_with("bring b back online") && !found.cure.contains('`'),
+                "{}",
+                found.cure
+            );
         }
     }
 

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use crate::inspect::Failover;
 use crate::inspect::objects::is_pod_ready;
@@ -43,8 +44,11 @@ fn split(cluster: &Snapshot, claims: &[String]) -> (Vec<Failover>, Vec<String>) 
 
 /// As in `after 2026-03-01T18:00:00Z (5m ago)`.
 fn after(cluster: &Snapshot, time: Timestamp) -> String {
-    let age = cluster.now.duration_since(time).try_into().unwrap_or_default();
-    format!("after {time:.0} ({} ago)", describe_age(age))
+    format!("after {time:.0} ({} ago)", describe_age(age(cluster, time)))
+}
+
+fn age(cluster: &Snapshot, time: Timestamp) -> Duration {
+    cluster.now.duration_since(time).try_into().unwrap_or_default()
 }
 
 /// The arguments of `litek8s restore claim` for claims of `node`. A notification has no room for many names.
@@ -60,7 +64,11 @@ fn standby_fix(cluster: &Snapshot, failovers: &[Failover]) -> Option<String> {
     let targets = Vec::from_iter(BTreeSet::from_iter(failovers.iter().map(|it| it.target.as_str())));
     let bound = match oldest.loss {
         _ if oldest.is_idle => ", which was nothing at the standby's last report".to_owned(),
-        Some(loss) => format!(": at most {} of writes, if the node has stopped", describe_age(loss)),
+        Some(loss) => {
+            // The bound reaches to the end of the node's lease, which may still be ahead.
+            let loss = loss.min(age(cluster, oldest.moment));
+            format!(": at most {} of writes, if the node has stopped", describe_age(loss))
+        }
         None => String::new(),
     };
     Some(format!(

@@ -68,6 +68,28 @@ fn leader(cluster: &Cluster) -> Result<Member> {
         .map_err(anyhow::Error::msg)
 }
 
+/// An ntfy topic that gets a cluster's notifications, for the tests of other parts.
+pub(crate) struct Phone<'a>(Receivers<'a>);
+
+impl<'a> Phone<'a> {
+    pub(crate) fn subscribe(cluster: &'a Cluster) -> Result<Self> {
+        let receivers = Receivers::start(cluster)?;
+        receivers.trust()?;
+        notify(cluster, &format!("add ntfy {}", receivers.token_flag()), &format!("{NTFY}/{SECRET}-phone"))?;
+        configure(cluster, &json!({"delaySeconds": 4}))?;
+        Ok(Self(receivers))
+    }
+
+    /// The first message that contains `text`.
+    pub(crate) fn await_message(&self, text: &str) -> Result<String> {
+        within(REPORT, "the message on the phone", || {
+            let messages = self.0.messages("phone")?;
+            let found = messages.iter().filter_map(|it| it["message"].as_str()).find(|it| it.contains(text));
+            found.map(str::to_owned).with_context(|| format!("{messages:?}"))
+        })
+    }
+}
+
 /// The owner makes the usual mistakes, and each error says what to change.
 fn set_up(cluster: &Cluster, receivers: &Receivers<'_>) -> Result<()> {
     let (topic, token) = (format!("{NTFY}/{SECRET}-phone"), receivers.token_flag());

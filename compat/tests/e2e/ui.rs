@@ -4,6 +4,8 @@
 mod application;
 #[path = "ui/chromium.rs"]
 mod chromium;
+#[path = "ui/standbys.rs"]
+pub(crate) mod standbys;
 #[path = "ui/workload.rs"]
 mod workload;
 

@@ -164,7 +164,7 @@ impl Failover {
 }
 
 /// The server's word on a volume's standby. Just after a move or a restore, that is about data which the volume no longer has.
-pub(crate) fn current_status(volume: &PersistentVolume) -> Option<Status> {
+pub fn current_status(volume: &PersistentVolume) -> Option<Status> {
     let generation = volume.annotations().get(GENERATION).and_then(|it| it.parse().ok()).unwrap_or(0);
     let status = Status::of(volume.annotations())?;
     Some(match status.generation == generation {

@@ -328,7 +328,7 @@ fn with_snapshot(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn doctor(cluster: &Cluster) -> Result<String> {
+pub(crate) fn doctor(cluster: &Cluster) -> Result<String> {
     let mut command = Command::new(cluster.program());
     let output =
         command.args(["doctor", "--no-probes"]).env("KUBECONFIG", cluster.lab.kubeconfig()).output()?;

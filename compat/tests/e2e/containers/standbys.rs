@@ -13,7 +13,9 @@ use litek8s_lab::{Layout, Member, Runtime};
 
 use self::application::{Application, Kind, TIMEOUT};
 use super::local_path::volume;
-use super::newest_copy::{advice, follow};
+use super::newest_copy::{advice, doctor, restore};
+use crate::notifications::Phone;
+use crate::ui::standbys::page_shows_standby;
 
 const NODE_1: Member = Member::Node(1);
 const NODE_2: Member = Member::Node(2);
@@ -30,6 +32,7 @@ async fn a_drain_loses_no_row_and_one_command_survives_a_death() -> Result<()> {
     ensure!(app.await_standby()? == NODE_2);
     let table = volume(&cluster, "list")?;
     ensure!(table.lines().filter(|line| line.contains("node-2")).count() == 2, "{table}");
+    page_shows_standby(&cluster, "node-2, ", "standby")?;
 
     // The owner reboots as soon as the drain has returned.
     let before = sent_bytes(&cluster, &NODE_2)?;
@@ -43,10 +46,22 @@ async fn a_drain_loses_no_row_and_one_command_survives_a_death() -> Result<()> {
     ensure!(sent < BALLAST_BYTES / 2, "the way back took {sent} bytes");
 
     ensure!(app.await_standby()? == NODE_2);
+    let phone = Phone::subscribe(&cluster)?;
     cluster.lab.power_off(&NODE_1).await?;
-    fail_over_as_advised(&cluster)?;
+    let message = phone.await_message("Node node-1")?;
+    ensure!(message.contains("from the standby on node-2") && message.contains(" ago)"), "{message}");
+    page_shows_standby(&cluster, "behind", "standby-behind")?;
+    fail_over_by(&cluster, &message)?;
     ensure!(app.await_failover(&NODE_1)? == NODE_2);
     ensure!(app.shell("md5sum /first/ballast")? == ballast);
+    within(TIMEOUT, "the old copies to be an effect of the death", || {
+        let report = doctor(&cluster)?;
+        ensure!(
+            report.contains("effect: Directory node-1:") && !report.contains("restore files"),
+            "{report}"
+        );
+        Ok(())
+    })?;
     cluster.passed()
 }
 
@@ -89,9 +104,13 @@ async fn cluster(name: &str, layout: Layout) -> Result<Cluster> {
 
 /// Runs the command that `doctor`, and so the notification, gives for a volume whose node has died.
 fn fail_over_as_advised(cluster: &Cluster) -> Result<()> {
-    let fix = advice(cluster, "VolumeOnLostNode")?;
-    let command = fix.split('`').find(|text| text.starts_with("litek8s restore claim"));
-    follow(cluster, &format!("`{}`", command.with_context(|| fix.clone())?))
+    fail_over_by(cluster, &advice(cluster, "VolumeOnLostNode")?)
+}
+
+/// Runs the command that restores claims, of all those in a text.
+fn fail_over_by(cluster: &Cluster, text: &str) -> Result<()> {
+    let command = text.split('`').find(|part| part.starts_with("litek8s restore claim"));
+    restore(cluster, command.with_context(|| text.to_owned())?).map(drop)
 }
 
 fn litek8s(cluster: &Cluster, arguments: &[&str]) -> Result<String> {
@@ -135,6 +154,7 @@ pub(super) async fn survives_on(cluster: &Cluster, mount: &str) -> Result<()> {
     }
     app.await_standby()?;
     cluster.lab.power_off(&NODE_1).await?;
-    fail_over_as_advised(cluster)?;
+    advice(cluster, "VolumeOnLostNode")?;
+    restore(cluster, "litek8s restore claim --missing")?;
     app.await_failover(&NODE_1).map(drop)
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use litek8s_compat::{Cluster, within};
 use litek8s_lab::{Direction, Layout, Member, Role, Shape};
 use tokio::time::sleep;
 
 use super::super::application::{Application, Kind, TIMEOUT};
-use super::super::{NODE_1, NODE_2, cluster, fail_over_as_advised, sent_bytes};
+use super::super::{NODE_1, NODE_2, cluster, fail_over_as_advised, fail_over_by, sent_bytes};
 use super::with_standby;
-use crate::containers::newest_copy::{advice, follow, restore};
+use crate::containers::newest_copy::{advice, follow};
 
 /// Longer than a lease.
 const OBSERVATION: Duration = Duration::from_secs(25);
@@ -44,9 +44,7 @@ async fn between_sites_text_is_compressed_and_a_fast_writer_only_falls_behind() 
 
     // A node that is alone in its site is never declared dead, so the command is among the fixes for its site.
     cluster.lab.power_off(&NODE_1).await?;
-    let fix = advice(&cluster, "SiteCutOff")?;
-    let command = fix.split('`').find(|text| text.starts_with("litek8s restore claim"));
-    restore(&cluster, command.with_context(|| fix.clone())?)?;
+    fail_over_by(&cluster, &advice(&cluster, "SiteCutOff")?)?;
     ensure!(app.await_failover(&NODE_1)? == NODE_2);
     cluster.passed()
 }
