@@ -94,7 +94,12 @@ install_runtime() { # PACKAGES, of which one is enough
 }
 
 install_restic() {
-    install_package restic || echo "install.sh: failed to install restic, continuing without backups" >&2
+    install_package restic && return
+    echo "install.sh: failed to install restic, continuing without backups" >&2
+    # Adding a repository is the owner's decision.
+    if command -v dnf >/dev/null; then
+        echo "install.sh: on Rocky Linux, AlmaLinux and RHEL, restic is in EPEL: enable that (\`dnf install epel-release\`), and run \`dnf install restic\`" >&2
+    fi
 }
 
 bring_packages() { # ARGUMENTS of `litek8s install`
@@ -134,6 +139,15 @@ detect_platform() { # Sets platform, as in the names of the archives.
     MINGW* | MSYS* | CYGWIN*) die "on Windows, run install.ps1 of the same release in PowerShell" ;;
     *) die "this script is for Linux and macOS on x86-64 and arm64, and this is $(uname -sm)" ;;
     esac
+}
+
+require_programs() { # A minimal installation of Rocky Linux has no tar, and some containers have no awk.
+    missing=
+    for program in awk gzip tar; do
+        command -v "$program" >/dev/null || missing="$missing $program"
+    done
+    [ -z "$missing" ] ||
+        die "programs are missing: run \`apt-get install$missing\` or \`dnf install$missing\`, and try again. Nothing was changed"
 }
 
 # Sets source to a directory or its URL, and archive to a name in it, or to nothing if SHA256SUMS has to tell.
@@ -233,6 +247,7 @@ main() {
     *install.sh) script_directory=$(dirname -- "$0") ;;
     *) script_directory= ;;
     esac
+    require_programs
     choose_source
     choose_checks
 

@@ -164,6 +164,19 @@ class InstallScript(unittest.TestCase):
         self.assertNotIn("apt-get", self.install(file=self.release / "install.sh"))
         self.assertRegex(self.install(file=self.release / "install.sh", **as_root), "apt-get install .* restic\n")
 
+    def test_missing_programs_are_named_before_anything_is_downloaded(self):
+        for missing in ("tar", "gzip", "awk", "gzip tar"):
+            path = self.path(tools=[name for name in TOOLS if name not in missing.split()])
+            output = self.install("server", PATH=path, fails=True)
+            self.assertIn(f"`dnf install {missing}`", output)
+            self.assertNotIn("downloading", output)
+
+    def test_a_restic_that_dnf_does_not_find_leads_to_epel(self):
+        path = self.path(user=0)
+        Path(path, "apt-get").rename(Path(path, "dnf")).write_text("#!/bin/sh\nexit 1\n")
+        output = self.install(file=self.release / "install.sh", PATH=path, LITEK8S_INSTALL_DIR=self.command.parent)
+        self.assertIn("dnf install epel-release", output)
+
     def test_files_beside_the_script_are_used_if_they_are_of_its_version(self):
         self.assertNotIn("downloading", self.install(file=self.release / "install.sh"))
         write_release(self.scratch / "earlier", "1.0.0", self.url, self.key)

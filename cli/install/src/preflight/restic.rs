@@ -14,7 +14,8 @@ pub(super) fn check(machine: &Machine, service: &Service) -> Option<Finding> {
     if !has_program(machine, "restic") {
         return Some(Check::Restic.warns(
             "restic is missing: this machine cannot take or restore backups",
-            "run `apt-get install restic` or `dnf install restic`",
+            "run `apt-get install restic` or `dnf install restic`; on Rocky Linux, AlmaLinux and RHEL, enable EPEL \
+             first (`dnf install epel-release`)",
         ));
     }
     let output = machine.run("restic", &["version"]).ok()?;
