@@ -31,7 +31,8 @@ pub struct Options {
     #[arg(long, value_name = "DIR", default_value = "/var/lib/litek8s")]
     pub data_dir: PathBuf,
     /// Address and port to serve on; may be repeated. Use 0.0.0.0:6443 to accept connections from
-    /// other machines. Sockets passed by LISTEN_FDS are served as well.
+    /// other machines. Without this flag, one of several servers keeps its last address.
+    /// Sockets passed by LISTEN_FDS are served as well.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6443", value_parser = serve::address)]
     pub listen: Vec<SocketAddr>,
     /// The address at which other machines reach this server. The default is the --listen address

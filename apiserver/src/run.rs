@@ -121,9 +121,12 @@ impl Server {
         snapshot::check_restored(&options.data_dir)?;
         crate::authority::wait_for_clock(&options.data_dir).await;
         let oidc = litek8s_oidc::Authenticator::start(&oidc, ISSUER)?;
+        let mut startup = Startup::new(&options, &controllers, hardening);
+        if !controllers.given.listen {
+            startup.keep_listen(&mut options);
+        }
         let mut listeners = listen(&options, inherited)?;
         let mut addresses = local_addresses(&listeners)?;
-        let mut startup = Startup::new(&options, &controllers, hardening);
         let advertised = advertised(&options, &addresses, &startup).await;
         startup.check_directory(&options, advertised).await?;
         upgrade::snapshot(&options, schedule.as_ref()).await;

@@ -22,7 +22,7 @@ mod schedule;
 mod seek;
 mod witness_renewal;
 
-use litek8s_cluster::live::mesh_addresses;
+use litek8s_cluster::live::{mesh_addresses, publishable};
 use litek8s_cluster::succession::{self, former, member_id};
 use serde_json::{Value, json};
 
@@ -55,7 +55,8 @@ pub(crate) fn document(api: &Api, peer: Option<&PeerCertificate>) -> Value {
     let servers = api.servers.now(&view, now);
     let cluster = api.replica.status().cluster;
     let former: Vec<String> = former(&view, cluster).into_keys().map(succession::text).collect();
-    let urls = servers.iter().map(|server| json!({"url": format!("https://{}", server.address)}));
+    let addresses = publishable(servers.iter().map(|server| server.address));
+    let urls = addresses.iter().map(|address| json!({"url": format!("https://{address}")}));
     let mut document = json!({
         "servers": urls.collect::<Vec<_>>(),
         "cluster": succession::text(cluster),

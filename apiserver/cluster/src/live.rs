@@ -179,6 +179,13 @@ impl Live {
     }
 }
 
+/// The servers' addresses that nodes and pods are told. On another machine, loopback leads to the wrong place, so it is
+/// left out unless the whole cluster is on one machine.
+pub fn publishable(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let (local, others): (Vec<_>, Vec<_>) = addresses.partition(|address| address.ip().is_loopback());
+    if others.is_empty() { local } else { others }
+}
+
 /// The content of [`MESH_ADDRESSES`].
 pub fn mesh_addresses(view: &View) -> BTreeMap<String, SocketAddr> {
     MESH_ADDRESSES

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use litek8s_cluster::live::{mesh_addresses, publishable};
 use litek8s_crds::source_ranges::ANNOTATION_CLUSTER_IP_SOURCES;
 use litek8s_machinery::object::metadata;
 use serde_json::{Value, json};
@@ -84,10 +85,10 @@ pub(super) fn api_service(api: &Api) -> Vec<Wanted> {
     let live = api.servers.now(&api.replica.view(), api.clock.now());
     let alike = |other: &SocketAddr| other.is_ipv4() == serving.is_ipv4() && other.port() == serving.port();
     // The private address of a server behind NAT leads nowhere in other sites, or to another machine.
-    let in_mesh = litek8s_cluster::live::mesh_addresses(&api.replica.view());
+    let in_mesh = mesh_addresses(&api.replica.view());
     let reachable =
         live.iter().map(|server| in_mesh.get(&server.name).copied().filter(alike).unwrap_or(server.address));
-    let mut ips: Vec<IpAddr> = reachable.filter(alike).map(|at| at.ip()).collect();
+    let mut ips: Vec<IpAddr> = publishable(reachable.filter(alike)).iter().map(SocketAddr::ip).collect();
     ips.sort_unstable();
     ips.dedup();
     let family = |address: IpAddr| if address.is_ipv4() { "IPv4" } else { "IPv6" };

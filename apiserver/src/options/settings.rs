@@ -97,15 +97,20 @@ pub(crate) fn list(ranges: &[IpNet]) -> String {
 /// Which of these flags a command line has, so that one with its default value is told from one that was left out.
 /// Flatten it before the options: clap takes their values out of the matches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct GivenFlags([bool; SETTINGS.len()]);
+pub struct GivenFlags {
+    settings: [bool; SETTINGS.len()],
+    /// `--listen`, which is each server's own.
+    pub(crate) listen: bool,
+}
 
 impl clap::FromArgMatches for GivenFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(SETTINGS.map(|setting| {
-            let id = setting.flag.replace('-', "_");
+        let is_given = |flag: &str| {
+            let id = flag.replace('-', "_");
             matches.try_contains_id(&id).unwrap_or(false)
                 && matches.value_source(&id) != Some(ValueSource::DefaultValue)
-        })))
+        };
+        Ok(Self { settings: SETTINGS.map(|setting| is_given(setting.flag)), listen: is_given("listen") })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -130,7 +135,7 @@ pub(crate) fn of(options: &Options, controllers: &ControllerOptions) -> Settings
 
 /// The settings that the operator gave.
 pub(crate) fn given(options: &Options, controllers: &ControllerOptions) -> Settings {
-    let given = SETTINGS.iter().zip(controllers.given.0).filter_map(|(setting, given)| {
+    let given = SETTINGS.iter().zip(controllers.given.settings).filter_map(|(setting, given)| {
         let value = (setting.value)(options, controllers);
         (given || value != setting.default).then(|| (setting.flag.to_owned(), value))
     });

@@ -10,7 +10,7 @@ use litek8s_cluster::joining::member_at;
 use litek8s_cluster::last_start::LastStart;
 use litek8s_cluster::succession::member_id;
 use litek8s_daemon::join_token::TokenSource;
-use litek8s_daemon::servers::{ServerUrl, Told};
+use litek8s_daemon::servers::{ServerUrl, ServersFile, Told};
 use litek8s_raft::Replica;
 use litek8s_store::{Command, Outcome};
 
@@ -38,6 +38,25 @@ impl Startup {
             last: LastStart::load(&options.data_dir),
             given: settings::given(options, controllers).into_iter().chain(hardening).collect(),
             joined: None,
+        }
+    }
+
+    /// For a start without `--listen`. A server that has known others on other machines listens where it did before,
+    /// because neither they nor their nodes could reach it on loopback.
+    pub(super) fn keep_listen(&self, options: &mut Options) {
+        let Some(last) = self.last.as_ref().map(|last| last.listen) else { return };
+        let has_others =
+            is_clustered(options) && !ServersFile::of(&options.data_dir).load().iter().all(is_local);
+        if last.ip().is_loopback() || !has_others {
+            return;
+        }
+        // The first address is the flag's default, and any other is the in-cluster port beside it.
+        if let Some((first, others)) =
+            options.listen.split_first_mut().filter(|(first, _)| first.ip().is_loopback())
+        {
+            *first = last;
+            others.iter_mut().for_each(|other| other.set_ip(last.ip()));
+            tracing::info!(listen = %last, "--listen is not given, so this server keeps its last address");
         }
     }
 
@@ -111,7 +130,6 @@ impl Startup {
         told: &Told,
         cluster: &Settings,
     ) -> anyhow::Result<()> {
-        let is_local = |url: &ServerUrl| url.host().parse().is_ok_and(|host: IpAddr| host.is_loopback());
         if let Some(local) = raft.iter().find(|address| address.ip().is_loopback())
             && !told.servers.iter().any(is_local)
         {
@@ -220,6 +238,10 @@ impl Startup {
         let (data_dir, offer_tokens) = (options.data_dir.clone(), self.joined.is_none());
         Ok((Pending { data_dir, given: self.given, changes, last_start, saved, offer_tokens }, hardening))
     }
+}
+
+fn is_local(url: &ServerUrl) -> bool {
+    url.host().parse().is_ok_and(|host: IpAddr| host.is_loopback())
 }
 
 /// A member keeps its own name in a new container, and if its machine was given the name of another member.

@@ -99,6 +99,30 @@ async fn servers_join_by_a_token_and_the_last_one_goes_on_alone() -> Result<()> 
     let _lb = machines
         .start(3, &format!("litek8s lb --listen 127.0.0.1:7443 --server {FIRST} --state-dir DIR/lb"))?;
     prints("https://", 3, || Ok(std::fs::read_to_string(machines.path("lb/servers.json"))?))?;
+
+    // Without `--listen` a server keeps its address, and one that is told to use loopback is offered to nobody.
+    drop(second);
+    let published =
+        || machines.kubectl(1, "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses}");
+    let restart = |flags: &str| {
+        let line = format!("litek8s apiserver --node-name s2 --data-dir DIR/s2 {flags}");
+        let server = machines.start(2, &line)?;
+        eventually("a ready server", || {
+            machines.kubectl(2, "--server https://127.0.0.1:6443 get --raw /readyz")
+        })?;
+        anyhow::Ok(server)
+    };
+    let second = restart("")?;
+    machines.kubectl(1, "--server https://192.0.2.2:6443 get --raw /readyz")?;
+    prints("192.0.2.", 3, published)?;
+    drop(second);
+    let second = restart("--listen 127.0.0.1:6443")?;
+    prints("127.0.0.1:6443", 1, list)?;
+    prints("192.0.2.", 2, published)?;
+    ensure!(!published()?.contains("127.0.0.1"), "{}", published()?);
+    drop(second);
+    let second = machines.server(2, "")?;
+
     machines.kubectl(3, "create configmap kept")?;
     drop(first);
     eventually("another server", || {
