@@ -139,6 +139,7 @@ impl Waiting {
     /// Makes a change, and waits until all of these holders have applied it.
     async fn apply(&self, change: &Change, holders: &[Holder]) -> anyhow::Result<()> {
         let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
+        let watcher = self.asking.watcher().await;
         let (mut report, mut shown) = (Ok(ask(&self.asking, Some(change)).await?), String::new());
         loop {
             let progress = match report.map(|report| report.pending(holders)) {
@@ -157,7 +158,7 @@ impl Waiting {
                 shown = progress;
             }
             tokio::time::sleep(POLL).await;
-            report = ask(&self.asking, None).await;
+            report = watcher.read(Method::GET, &path(), None).await.and_then(parse);
         }
     }
 }
@@ -165,7 +166,14 @@ impl Waiting {
 async fn ask(asking: &Asking, change: Option<&Change>) -> anyhow::Result<Report> {
     let method = if change.is_some() { Method::POST } else { Method::GET };
     let body = change.map(serde_json::to_value).transpose()?;
-    let answer = asking.ask_with(method, &format!("{SERVERS_PATH}/{CERTIFICATES}"), body.as_ref()).await?;
+    parse(asking.ask_with(method, &path(), body.as_ref()).await?)
+}
+
+fn path() -> String {
+    format!("{SERVERS_PATH}/{CERTIFICATES}")
+}
+
+fn parse(answer: Value) -> anyhow::Result<Report> {
     serde_json::from_value(answer).context("the server's response is not a list of certificates")
 }
 

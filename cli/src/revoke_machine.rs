@@ -11,10 +11,10 @@ use http::Method;
 use litek8s_cluster::revocation::{PATH, Report, Request, Stage};
 use litek8s_daemon::duration::seconds;
 use litek8s_daemon::outln;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::asking::Asking;
+use crate::asking::{Asking, Watcher};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long failed requests are not reported. On a server, the command's own credentials are replaced within that time.
@@ -62,28 +62,35 @@ impl Command {
             let mut report = self.ask(&request).await?;
             print(&text::plan(&report));
             if self.yes && report.revocation.stage != Stage::Done {
-                report = self.follow(self.ask(&Request { dry_run: false, ..request }).await?).await?;
+                let watcher = self.asking.watcher().await;
+                report =
+                    self.follow(self.ask(&Request { dry_run: false, ..request }).await?, &watcher).await?;
             }
             print(&text::outcome(&report));
             Ok(())
         })
     }
 
-    async fn follow(&self, report: Report) -> anyhow::Result<Report> {
+    async fn follow(&self, report: Report, watcher: &Watcher<'_>) -> anyhow::Result<Report> {
         let deadline = Instant::now() + Duration::from_secs(self.timeout.into());
         let (mut answer, mut answered, mut shown) = (anyhow::Ok(report), Instant::now(), String::new());
+        // Shown when the progress can no longer be read, as on another computer than a server.
+        let mut tasks = Vec::new();
         loop {
             let line = match answer {
                 Ok(report) if report.revocation.stage == Stage::Done => return Ok(report),
                 Ok(report) => {
-                    answered = Instant::now();
+                    (answered, tasks) = (Instant::now(), text::afterwards(&report));
                     text::progress(&report)
                 }
                 Err(_) if answered.elapsed() < QUIET_PERIOD => shown.clone(),
-                Err(error) => format!(
-                    "failed to read the progress: {error:#}. If you use a copy of admin.kubeconfig or \
-                     server-token, copy it from a server again"
-                ),
+                Err(error) => {
+                    print(&std::mem::take(&mut tasks));
+                    format!(
+                        "failed to read the progress: {error:#}. If you use a copy of admin.kubeconfig or \
+                         server-token, copy it from a server again"
+                    )
+                }
             };
             if Instant::now() >= deadline {
                 bail!(
@@ -96,14 +103,18 @@ impl Command {
                 shown = line;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            answer = self.ask(&Request { dry_run: true, ..Request::default() }).await;
+            let request = json!(Request { dry_run: true, ..Request::default() });
+            answer = watcher.read(Method::POST, PATH, Some(&request)).await.and_then(parse);
         }
     }
 
     async fn ask(&self, request: &Request) -> anyhow::Result<Report> {
-        let answer = self.asking.ask_with(Method::POST, PATH, Some(&json!(request))).await?;
-        serde_json::from_value(answer).context("the server's response is not a revocation report")
+        parse(self.asking.ask_with(Method::POST, PATH, Some(&json!(request))).await?)
     }
+}
+
+fn parse(answer: Value) -> anyhow::Result<Report> {
+    serde_json::from_value(answer).context("the server's response is not a revocation report")
 }
 
 fn print(lines: &[String]) {

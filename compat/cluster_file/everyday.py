@@ -46,6 +46,8 @@ def everyday(owner: Owner) -> None:
     change_labels_and_settings(owner)
     bad_input.changed_host_key(owner, "home-a")
     remove_machines(owner)
+    # The command ends the merged copy of its kubeconfig, and must still see that all servers have done so.
+    fleet.machines["vm"].run("litek8s kubeconfig merge && litek8s certificate revoke system:admin")
 
 
 def write_shop(owner: Owner, settings: dict[str, str]) -> None:

@@ -84,6 +84,20 @@ pub(super) fn progress(Report { revocation, waiting, .. }: &Report) -> String {
 
 /// What only the owner can change, and how far the cluster is.
 pub(super) fn outcome(report: &Report) -> Vec<String> {
+    let mut lines = afterwards(report);
+    if report.revocation.begun == 0 {
+        lines.extend([String::new(), "Nothing was changed. Add --yes to begin.".to_owned()]);
+    } else if report.revocation.stage != Stage::Done {
+        lines.extend([
+            String::new(),
+            format!("The revocation is at {}. Add --yes to follow its progress.", progress(report)),
+        ]);
+    }
+    lines
+}
+
+/// What the revocation leaves to the owner.
+pub(super) fn afterwards(report: &Report) -> Vec<String> {
     let is_done = report.revocation.stage == Stage::Done;
     let title = if is_done {
         "Done. You need to do the following yourself:"
@@ -98,14 +112,6 @@ pub(super) fn outcome(report: &Report) -> Vec<String> {
                 .to_owned(),
         );
         lines.extend(report.secrets.iter().map(|secret| format!("      {secret}")));
-    }
-    if report.revocation.begun == 0 {
-        lines.extend([String::new(), "Nothing was changed. Add --yes to begin.".to_owned()]);
-    } else if !is_done {
-        lines.extend([
-            String::new(),
-            format!("The revocation is at {}. Add --yes to follow its progress.", progress(report)),
-        ]);
     }
     lines
 }

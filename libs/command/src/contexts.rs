@@ -10,11 +10,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use litek8s_daemon::outln;
 
+use crate::kubeconfig::OF_SERVER;
 use entries::Entries;
 pub use file::default_path;
-
-/// Where servers write the administrator's kubeconfig: after `litek8s install`, and by default.
-const SOURCES: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/admin.kubeconfig"];
 
 /// The subcommands of `litek8s kubeconfig`.
 #[derive(Debug, clap::Subcommand)]
@@ -125,7 +123,7 @@ pub fn remove(path: &Path, context: &str) -> anyhow::Result<bool> {
 }
 
 fn read_source(given: Option<PathBuf>) -> anyhow::Result<Entries> {
-    let path = given.or_else(|| SOURCES.into_iter().map(PathBuf::from).find(|path| path.exists()));
+    let path = given.or_else(|| OF_SERVER.into_iter().map(PathBuf::from).find(|path| path.exists()));
     let path = path.context(if cfg!(target_os = "linux") {
         "no server's kubeconfig is readable on this machine: use sudo, or pass the path of a copy"
     } else {

@@ -11,7 +11,7 @@ use litek8s_client::transport;
 use crate::credentials::check_expiry;
 
 /// The administrator's kubeconfig after `litek8s install`, and that of a server with the default data directory.
-const OF_SERVER: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/admin.kubeconfig"];
+pub(crate) const OF_SERVER: [&str; 2] = ["/etc/litek8s/kubeconfig.yaml", "/var/lib/litek8s/admin.kubeconfig"];
 
 /// kubectl's `--kubeconfig` and `--context`, to be flattened into a command. Its subcommands take them too.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -36,6 +36,11 @@ pub struct AllNamespaces {
 }
 
 impl ClientArgs {
+    /// The administrator's kubeconfigs that a server on this machine may have written. The server keeps them up to date.
+    pub fn of_own_server() -> [Self; 2] {
+        OF_SERVER.map(|path| Self { kubeconfig: Some(path.into()), context: None })
+    }
+
     /// The value of `--context`. As with kubectl, an empty value is none.
     pub fn context(&self) -> Option<&str> {
         self.context.as_deref().filter(|name| !name.is_empty())

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use litek8s_daemon::outln;
 use serde_json::Value;
 
-use crate::contexts::{SOURCES, entries, file};
+use crate::contexts::{entries, file};
+use crate::kubeconfig::OF_SERVER;
 
 /// `default`, or the file in the `home` directory if that is the `source` or belongs to this machine's server.
 pub(crate) fn for_merge(
@@ -47,7 +48,7 @@ pub(crate) fn for_remove(
 }
 
 fn is_servers(path: &Path) -> bool {
-    SOURCES.into_iter().any(|source| is_same(Path::new(source), path))
+    OF_SERVER.into_iter().any(|source| is_same(Path::new(source), path))
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
@@ -84,7 +85,7 @@ mod tests {
         }
         std::os::unix::fs::symlink(&source, &link).unwrap();
         crate::contexts::merge(&source, &home, "litek8s").unwrap();
-        let installed = PathBuf::from(SOURCES[0]);
+        let installed = PathBuf::from(OF_SERVER[0]);
         for (default, wanted) in [(&link, &home), (&installed, &home), (&other, &other)] {
             let merged = for_merge(default.clone(), Some(source.as_path()), || Ok(home.clone())).unwrap();
             let removed = for_remove(default.clone(), "litek8s", || Ok(home.clone())).unwrap();
