@@ -12,7 +12,7 @@ import traceback
 from contextlib import ExitStack
 from pathlib import Path
 
-from cluster_file import bad_input, growth, unusual_machines, upkeep, whole_file
+from cluster_file import bad_input, growth, reboot, unusual_machines, upkeep, whole_file
 from cluster_file.everyday import everyday
 from cluster_file.owner import Owner, Releases
 from cluster_file.upgrade_from_0_4 import new_defaults
@@ -27,6 +27,7 @@ LONG = [
     *(bad_input.sleeping_laptop, bad_input.two_runs_at_once),
     *(unusual_machines.rust_userland, unusual_machines.virtual_machines, unusual_machines.closed_port),
     *(whole_file.backups_and_mistakes, whole_file.removals),
+    *(reboot.rolling_reboot, reboot.interrupted_reboot),
     new_defaults,
 ]
 SCENARIOS = {scenario.__name__: scenario for scenario in (everyday, *LONG)}

@@ -18,7 +18,7 @@ ARROWS = {
     "cli": "client cluster command crds daemon doctor monitoring plan podspec promql protocol restic",
     "client": "codec daemon protocol reconcile",
     "cluster": "client daemon machinery protocol raft store",
-    "cluster-file": "cli client codec command crds daemon doctor manifests podspec",
+    "cluster-file": "cli client codec command crds daemon doctor manifests podspec protocol",
     "codec": "",
     "command": "client daemon",
     "compat": "lab machinery",
@@ -27,8 +27,7 @@ ARROWS = {
     "daemon": "reconcile",
     "dev": "command daemon",
     "dns": "client daemon kernel protocol",
-    "doctor": "client codec command controllers crds daemon liveness machinery podspec policy-compiler "
-    "protocol",
+    "doctor": "client codec command controllers crds daemon liveness machinery podspec policy-compiler protocol",
     "features": "",
     "firewall": "daemon",
     "image": "daemon",

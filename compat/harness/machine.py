@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from harness.hosts import CGROUPS, NAMESPACES, Cgroup, joining
-from harness.machine_disk import SSHD, write_disk
+from harness.machine_disk import HALTED, SSHD, write_disk
 from harness.networks import Network, Segment
 from harness.programs import HARNESS, Word, run
 from harness.traffic import connect
@@ -41,6 +41,11 @@ class Machine:
     @property
     def is_on(self) -> bool:
         return self._parent is not None
+
+    @property
+    def has_halted(self) -> bool:
+        """After `systemctl reboot`, it waits to be turned off and on."""
+        return self.is_on and self.file(HALTED).exists()
 
     def install_system(self, authorized_key: str, more_files: Mapping[str, str]) -> None:
         """Turns the machine off, and replaces its disk by a new one."""

@@ -24,6 +24,16 @@ Environment=LD_LIBRARY_PATH={libraries}
 ExecStart=/opt/sshd/usr/sbin/sshd -D
 KillMode=process
 """
+# `systemctl reboot` stops all services, and ends here. It unmounts nothing, because some mounts are the host's.
+HALTED = "/run/halted"
+HALTED_UNIT = f"""[Unit]
+DefaultDependencies=no
+Requires=shutdown.target
+After=shutdown.target
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c 'sync --file-system /etc && touch {HALTED}'
+"""
 FILES = {
     "etc/passwd": f"""root:x:0:0::/root:/bin/bash
 sshd:x:100:65534::/run/sshd:/usr/sbin/nologin
@@ -49,6 +59,9 @@ Subsystem sftp internal-sftp
     f"{UNITS}/multi-user.target": "[Unit]\nRequires=basic.target\nWants=ssh.service\n",
     f"{UNITS}/basic.target": "[Unit]\nRequires=sysinit.target\nAfter=sysinit.target\n",
     f"{UNITS}/sysinit.target": f"[Unit]\nDefaultDependencies=no\nWants={JOURNAL_UNITS}\nAfter={JOURNAL_UNITS}\n",
+    f"{UNITS}/shutdown.target": "[Unit]\nDefaultDependencies=no\n",
+    f"{UNITS}/reboot.target": "[Unit]\nDefaultDependencies=no\nRequires=halted.service\nAllowIsolate=yes\n",
+    f"{UNITS}/halted.service": HALTED_UNIT,
     f"{UNITS}/network-online.target": "[Unit]\nDescription=The network, which is configured before the boot\n",
 }
 

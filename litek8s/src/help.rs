@@ -25,6 +25,7 @@ doctor --context home
 doctor deploy/web -n shop
 dev up --nodes 2
 cluster apply --recovery-file litek8s-recovery.yaml
+cluster reboot
 cluster remove pi-2
 install server
 kubeconfig merge --context home

@@ -116,6 +116,14 @@ impl Api {
             .collect())
     }
 
+    /// Fails if a PodDisruptionBudget forbids it.
+    pub(crate) async fn evict(&self, namespace: &str, name: &str) -> Result<()> {
+        let metadata = json!({"name": name, "namespace": namespace});
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata});
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{name}/eviction");
+        self.request(Method::POST, &path, Some(("application/json", &eviction))).await.map(drop)
+    }
+
     /// The words that run `litek8s` with these arguments on the server, as the administrator.
     pub(crate) fn admin_command(&self, arguments: &str) -> Vec<String> {
         let command = ["as_admin".to_owned(), self.facts.kubeconfig()];

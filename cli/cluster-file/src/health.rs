@@ -99,7 +99,15 @@ fn is_healthy_member(state: &State, name: &str) -> bool {
 }
 
 /// Repeats `attempt` for up to three minutes, and shows why it is waiting.
-pub(crate) async fn retry<T>(awaited: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(crate) async fn retry<T>(awaited: &str, attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    retry_within(PATIENCE, awaited, attempt).await
+}
+
+pub(crate) async fn retry_within<T>(
+    patience: Duration,
+    awaited: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
     let (started, mut shown) = (Instant::now(), Instant::now());
     loop {
         let error = match attempt().await {
@@ -107,8 +115,8 @@ pub(crate) async fn retry<T>(awaited: &str, mut attempt: impl AsyncFnMut() -> Re
             Err(error) if error.is::<crate::session::Lost>() => return Err(error),
             Err(error) => error,
         };
-        if started.elapsed() > PATIENCE {
-            return Err(error.context(format!("waited {} s for {awaited}", PATIENCE.as_secs())));
+        if started.elapsed() > patience {
+            return Err(error.context(format!("waited {} s for {awaited}", patience.as_secs())));
         }
         if shown.elapsed() > PROGRESS {
             outln!("waiting for {awaited}: {}", format!("{error:#}").replace('\n', " "));

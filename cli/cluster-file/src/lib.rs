@@ -25,6 +25,7 @@ mod nodes;
 mod objects;
 mod plan;
 mod probe;
+mod reboot;
 mod record;
 mod recovery;
 mod release;
@@ -68,6 +69,9 @@ enum Action {
     /// Make the machines match the file: install, change, upgrade or rebuild them. Shows the plan
     /// first
     Apply(Apply),
+    /// Reboot the machines one at a time, and move their pods and VIPs away meanwhile. Shows the
+    /// plan first
+    Reboot(reboot::Options),
     /// Take a machine out of the cluster and uninstall litek8s from it. Its data is kept
     Remove {
         /// The machine's name
@@ -114,6 +118,7 @@ impl Command {
             match self.action {
                 Action::Init { destinations } => init::run(&self.file, &destinations),
                 Action::Apply(options) => apply::run(&self.file, &options).await,
+                Action::Reboot(options) => reboot::run(&self.file, &options).await,
                 Action::Remove { name, consent, kubeconfig } => {
                     remove::run(&self.file, &name, consent, kubeconfig.as_deref()).await
                 }

@@ -40,9 +40,10 @@ guard_lease() {
 lock() { # RUN NAME OWNER
     (umask 077 && mkdir -p "$run_dir")
     guard_lease
-    if [ "$run" = "$1" ]; then
+    if [ "$run" = "$1" ] && [ "$name" != "$2" ]; then
         echo "same $name"
-    elif [ -n "$holder" ] && kill -0 "$holder" 2>/dev/null && [ $((now - renewed)) -lt $lease_seconds ]; then
+    # A run that has lost its connection takes its own lock over.
+    elif [ "$run" != "$1" ] && [ -n "$holder" ] && kill -0 "$holder" 2>/dev/null && [ $((now - renewed)) -lt $lease_seconds ]; then
         echo "held $renewed $owner"
     else
         echo "$$ $now $*" >"$run_dir/lease"

@@ -181,10 +181,8 @@ async fn drain(api: &Api, name: &str) -> Result<()> {
         for pod in api.pods_on(name).await?.iter().filter(|pod| needs_eviction(pod)) {
             let [namespace, pod_name] =
                 ["namespace", "name"].map(|field| state::text(&pod["metadata"][field]));
-            let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod_name, "namespace": namespace}});
-            let path = format!("/api/v1/namespaces/{namespace}/pods/{pod_name}/eviction");
-            left.push(match api.request(Method::POST, &path, Some(("application/json", &eviction))).await {
-                Ok(_) => format!("{namespace}/{pod_name} is stopping"),
+            left.push(match api.evict(&namespace, &pod_name).await {
+                Ok(()) => format!("{namespace}/{pod_name} is stopping"),
                 Err(error) => format!("{namespace}/{pod_name}: {error:#}"),
             });
         }

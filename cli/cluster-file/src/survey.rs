@@ -1,5 +1,7 @@
 //! Connects to all machines of the file, locks them, and finds out what they and the cluster are.
 
+mod reconnect;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::net::IpAddr;
