@@ -66,6 +66,7 @@ def vips(cluster: DevCluster) -> list[Callable[[], float]]:
         "pool": [f"{VIP}-{PRESERVING_VIP}"],
         "nodeSelector": {"matchLabels": {"kubernetes.io/hostname": NODES[0]}},
     }
+    cluster.create(manifest("netwrangler.dev/v1/VipConfig", "default", {}))
     cluster.create(manifest("netwrangler.dev/v1/VipNetwork", "lan", network))
     transfers = []
     for name, address in ("plain", VIP), ("preserving", PRESERVING_VIP):
