@@ -26,6 +26,19 @@ pub fn network(text: &str) -> Option<IpNet> {
     IpNet::new(address(base)?, length.parse().ok()?).ok()
 }
 
+/// A range of addresses, from the first to the last.
+pub(crate) type Range = (IpAddr, IpAddr);
+
+/// Parses a network in CIDR notation, a range (`first-last`) or a single address.
+pub(crate) fn range(text: &str) -> Option<Range> {
+    if let Some(network) = network(text) {
+        return Some((network.network(), network.broadcast()));
+    }
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (address(first)?, address(last)?);
+    (first.is_ipv4() == last.is_ipv4() && first <= last).then_some((first, last))
+}
+
 /// Whether two networks share an address.
 pub fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)

@@ -72,6 +72,14 @@ pub(crate) fn pool(_: &mut SchemaGenerator) -> Schema {
                     "rule": "!isCIDR(self) || cidr(self) == cidr(self).masked()",
                     "message": "has bits set after the prefix length",
                 },
+                // CEL cannot compare addresses, so an IPv6 range is left to the controller.
+                {
+                    "rule": "!self.matches('^([0-9]{1,3}[.]){3}[0-9]{1,3}-([0-9]{1,3}[.]){3}[0-9]{1,3}$') || \
+                             [self.replace('-', '.').split('.')].all(b, \
+                             ((int(b[0]) * 256 + int(b[1])) * 256 + int(b[2])) * 256 + int(b[3]) <= \
+                             ((int(b[4]) * 256 + int(b[5])) * 256 + int(b[6])) * 256 + int(b[7]))",
+                    "message": "a range must have its lower address first",
+                },
             ],
         },
     })

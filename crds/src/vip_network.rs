@@ -89,8 +89,8 @@ pub struct VipNetworkSpec {
     #[serde(rename = "gatewayIP", default, skip_serializing_if = "String::is_empty")]
     #[schemars(schema_with = "schema::ip")]
     pub gateway_ip: String,
-    /// The network: IPv4 or IPv6, no host bits. Networks of two VipNetworks must not overlap. If unset, it is the
-    /// network of the nodes that contains `pool`.
+    /// The network: IPv4 or IPv6, no host bits. Several VipNetworks can have the same one if their pools do not
+    /// overlap. If unset, it is the network of the nodes that contains `pool`.
     #[serde(rename = "networkCIDR", default, skip_serializing_if = "String::is_empty")]
     #[schemars(schema_with = "schema::cidr")]
     pub network_cidr: String,
@@ -124,6 +124,9 @@ pub struct VipNetworkSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::name")]
     pub pool_name: Option<String>,
+    /// If false, a Service gets an address of `pool` only if it requests that address or this pool. True if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_assign: Option<bool>,
     /// Rarely needed. If unset, Services can request only addresses from `pool`, but keep those that they have. If
     /// false, they can request any address of the network. If true, they also lose their addresses outside the pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]

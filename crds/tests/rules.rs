@@ -189,6 +189,8 @@ fn addresses_and_networks_are_read_strictly() {
         ("/spec/sourceCIDRs", json!(["fd00::/8"]), "same address family"),
         ("/spec/pool", json!(["203.0.113.64"]), ""),
         ("/spec/pool", json!(["203.0.113.64/26", "203.0.113.5-203.0.113.9"]), ""),
+        ("/spec/pool", json!(["203.0.113.9-203.0.113.10", "203.0.113.20-203.0.113.20"]), ""),
+        ("/spec/pool", json!(["203.0.113.10-203.0.113.9"]), "lower address first"),
         ("/spec/pool", json!(["203.0.113.65/26"]), "has bits set"),
         ("/spec/pool", json!(["203.0.113.5-9"]), "must be a network (203.0.113.64/26), a range"),
         ("/spec/pool", json!(["203.0.113.5-203.0.113.09"]), "without leading zeros"),

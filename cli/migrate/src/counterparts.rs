@@ -1,9 +1,12 @@
 //! The objects that replace the address pools and BGP peers of MetalLB and Cilium. Pure.
 
+mod pools;
+
 use litek8s_manifests::Object;
 use serde_json::{Value, json};
 
 use crate::json::{items, text};
+pub(crate) use pools::caveat as pool_caveat;
 
 /// Advice followed by the objects to apply. Without objects it is only the advice.
 pub(crate) fn with_objects(advice: &str, objects: &[Value]) -> String {
@@ -19,12 +22,8 @@ pub(crate) fn with_objects(advice: &str, objects: &[Value]) -> String {
 pub(crate) fn of(object: &Object) -> Vec<Value> {
     let (name, spec) = (object.name.as_str(), &object.content["spec"]);
     match object.kind.kind.as_str() {
-        "IPAddressPool" if spec["autoAssign"] == false => Vec::new(),
-        "IPAddressPool" => {
-            networks(name, items(&spec["addresses"]).filter_map(text).map(|range| range.replace(' ', "")))
-        }
-        "CiliumLoadBalancerIPPool" => {
-            networks(name, items(&spec["blocks"]).chain(items(&spec["cidrs"])).filter_map(block))
+        "IPAddressPool" | "CiliumLoadBalancerIPPool" => {
+            pools::networks(name, spec).iter().map(|(name, spec)| own("VipNetwork", name, spec)).collect()
         }
         "BGPPeer" => Vec::from_iter(peer(name, spec, &spec["myASN"], &Value::Null)),
         "CiliumBGPClusterConfig" => peers(name, spec, "bgpInstances", "peers"),
@@ -35,22 +34,6 @@ pub(crate) fn of(object: &Object) -> Vec<Value> {
 
 fn own(kind: &str, name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "netwrangler.dev/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
-}
-
-fn block(block: &Value) -> Option<String> {
-    let range =
-        || text(&block["start"]).map(|start| format!("{start}-{}", text(&block["stop"]).unwrap_or(start)));
-    text(&block["cidr"]).map(str::to_owned).or_else(range)
-}
-
-/// A VipNetwork has one address family.
-fn networks(name: &str, ranges: impl Iterator<Item = String>) -> Vec<Value> {
-    let (six, four): (Vec<String>, Vec<String>) = ranges.partition(|range| range.contains(':'));
-    let second = if four.is_empty() { name.to_owned() } else { format!("{name}-ipv6") };
-    let pools = [(name, four), (&second, six)].into_iter().filter(|(_, pool)| !pool.is_empty());
-    pools
-        .map(|(own_name, pool)| own("VipNetwork", own_name, &json!({"pool": pool, "poolName": name})))
-        .collect()
 }
 
 fn peers(name: &str, spec: &Value, routers: &str, neighbours: &str) -> Vec<Value> {

@@ -8,6 +8,7 @@ use litek8s_crds::service_annotations::{
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::counterparts::pool_caveat;
 use crate::report::{Judgement, Verdict};
 
 const PREFIXES: [&str; 3] = ["metallb.io/", "metallb.universe.tf/", "kube-vip.io/"];
@@ -77,9 +78,6 @@ pub(crate) fn of_service(service: &Value) -> Option<Judgement> {
 /// The counterpart of a kind of the group `metallb.io`.
 pub(crate) fn of_metallb(kind: &str, spec: &Value) -> Option<Judgement> {
     let instead = match kind {
-        "IPAddressPool" if spec["autoAssign"] == false => {
-            "create a VipNetwork without a pool, and let each Service specify its address"
-        }
         "IPAddressPool" => "create a VipNetwork with this name, and use the addresses as its pool",
         "L2Advertisement" => {
             "leave this object out, because litek8s announces the addresses of every VipNetwork; \
@@ -91,7 +89,8 @@ pub(crate) fn of_metallb(kind: &str, spec: &Value) -> Option<Judgement> {
         "BFDProfile" => "BFD is not supported: shorten the BgpPeer's hold time",
         _ => return None,
     };
-    Some((Verdict::Note, format!("without MetalLB, {instead} (docs/install/migration.md)")))
+    let caveat = if kind == "IPAddressPool" { pool_caveat(spec) } else { "" };
+    Some((Verdict::Note, format!("without MetalLB, {instead}{caveat} (docs/install/migration.md)")))
 }
 
 /// The counterparts of what a container of kube-vip has enabled.

@@ -68,10 +68,10 @@ pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
             return Some((Verdict::Edit, cilium_policies::advice(object)));
         }
         (group, kind) if GROUPS.contains(&group) => {
-            return Some((
-                Verdict::Edit,
-                counterparts::with_objects(counterpart(kind), &counterparts::of(object)),
-            ));
+            let caveat =
+                if kind == "CiliumLoadBalancerIPPool" { counterparts::pool_caveat(spec) } else { "" };
+            let advice = [counterpart(kind), caveat].concat();
+            return Some((Verdict::Edit, counterparts::with_objects(&advice, &counterparts::of(object))));
         }
         (_, "Gateway" | "Ingress")
             if spec["gatewayClassName"] == "cilium" || spec["ingressClassName"] == "cilium" =>

@@ -70,8 +70,12 @@ fn the_settings_of_load_balancers_count() {
     has(&pod(json!(["--vip", "192.0.2.9", "--controlplane=true"])), "--api-vip 192.0.2.9");
     assert_eq!(pod(json!(["--controlplane=false"])), "[]");
     has(
-        &advice("metallb.io/v1beta1", "IPAddressPool", json!({"spec": {"autoAssign": false}})),
-        "without a pool",
+        &advice(
+            "metallb.io/v1beta1",
+            "IPAddressPool",
+            json!({"spec": {"addresses": ["192.0.2.9/32"], "autoAssign": false}}),
+        ),
+        "autoAssign: false",
     );
     let ingress = json!({"metadata": {"annotations": {"kubernetes.io/ingress.class": "nginx"}}});
     assert_eq!(advice("networking.k8s.io/v1", "Ingress", ingress), "[]");

@@ -69,6 +69,7 @@ async fn a_pool_is_all_that_a_network_needs() -> Result<()> {
     a_redundant_router_gets_the_replies(&cluster)?;
     vips_follow_the_advertised_prefix(&cluster)?;
     a_new_router_moves_nothing(&cluster)?;
+    a_second_pool_shares_the_lan(&cluster)?;
     without_nodes_the_network_waits_until_its_owner_moves_it(&cluster)?;
     cluster.passed()
 }
@@ -108,6 +109,21 @@ fn each_node_serves_the_vip(cluster: &Cluster) -> Result<()> {
         ensure!(explained.contains(line), "{explained}");
     }
     Ok(())
+}
+
+fn a_second_pool_shares_the_lan(cluster: &Cluster) -> Result<()> {
+    const RESERVED: &str = "203.0.113.40";
+    let first = || cluster.api().value(&["vipaddress/web-1"], "{.metadata.uid}");
+    let before = first()?;
+    let mut objects = Vec::from(short_form("ingress", &json!({"pool": [RESERVED], "autoAssign": false})));
+    let (node, address, ..) = NODES[2];
+    let mut service = classed("proxy");
+    service["metadata"]["annotations"] = json!({"netwrangler.dev/network": "ingress"});
+    objects.extend([service, endpoints("proxy", &[(node, address)])]);
+    cluster.kubectl.apply(&list(&objects))?;
+    await_answer(cluster, RESERVED, node)?;
+    ensure!(first()? == before, "the first pool's VIP was replaced");
+    cluster.kubectl.ok(&["delete", "service/proxy", "vipnetwork/ingress"]).map(drop)
 }
 
 /// As with VRRP, the router's address has a virtual MAC address, and its frames have that of the machine.

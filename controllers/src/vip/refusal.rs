@@ -115,7 +115,7 @@ pub enum Refusal {
 fn no_pool(family: &str, network: Option<&String>) -> String {
     match network {
         Some(name) => format!("VipNetwork {name} does not exist, is not ready, or has no pool of {family}"),
-        None => format!("no ready VipNetwork has a pool of {family}"),
+        None => format!("no ready VipNetwork has a pool of {family} that assigns addresses automatically"),
     }
 }
 

@@ -62,6 +62,12 @@ spec:
           spec:
             description: A network that VIPs belong to.
             properties:
+              autoAssign:
+                description: >-
+                  If false, a Service gets an address of `pool` only if it requests that address
+                  or this pool. True if unset.
+                nullable: true
+                type: boolean
               bgp:
                 description: >-
                   Advertises each VIP to the BgpPeers as a host route, instead of announcing it
@@ -206,8 +212,8 @@ spec:
                 type: object
               networkCIDR:
                 description: |-
-                  The network: IPv4 or IPv6, no host bits. Networks of two VipNetworks must not overlap. If unset, it is the
-                  network of the nodes that contains `pool`.
+                  The network: IPv4 or IPv6, no host bits. Several VipNetworks can have the same one if their pools do not
+                  overlap. If unset, it is the network of the nodes that contains `pool`.
                 maxLength: 49
                 minLength: 1
                 type: string
@@ -303,6 +309,8 @@ spec:
                       self.split('-').all(a, isIP(a)))) && !self.matches('(^|[.-])0[0-9]+([./-]|$)|/0[0-9]')
                   - message: has bits set after the prefix length
                     rule: "!isCIDR(self) || cidr(self) == cidr(self).masked()"
+                  - message: a range must have its lower address first
+                    rule: "!self.matches('^([0-9]{1,3}[.]){3}[0-9]{1,3}-([0-9]{1,3}[.]){3}[0-9]{1,3}$') || [self.replace('-', '.').split('.')].all(b, ((int(b[0]) * 256 + int(b[1])) * 256 + int(b[2])) * 256 + int(b[3]) <= ((int(b[4]) * 256 + int(b[5])) * 256 + int(b[6])) * 256 + int(b[7]))"
                 maxItems: 64
                 type: array
               poolName:

@@ -2,7 +2,8 @@
 //! link. Pure.
 //!
 //! Many homes use the same addresses, so the MAC address of the router identifies a link. The first choice is made only
-//! if there is one candidate. It is then kept in the status, and `identity` decides when it changes.
+//! if there is one candidate, or if the subnet is `shared` with a VipNetwork that has chosen. It is then kept in the
+//! status, and `identity` decides when it changes.
 //!
 //! # Reasons: VipNetwork
 //!
@@ -13,6 +14,7 @@
 //! - `NodesDisagree`: Nodes behind one router have different prefix lengths or router addresses.
 
 mod identity;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -89,7 +91,8 @@ impl Detection {
         let deadline = later(waiting_since(network, now), REPORT_TIMEOUT);
         let router = match stored {
             Some(link) => Ok(identity::current_router(link, &nodes)),
-            None => first_router(&nodes, now < deadline),
+            None => shared::router(network, objects, &nodes, now < deadline)
+                .unwrap_or_else(|| first_router(&nodes, now < deadline)),
         };
         let mut link = DetectedLink::default();
         for node in &nodes {

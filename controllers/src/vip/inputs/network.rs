@@ -10,6 +10,7 @@ use litek8s_crds::{Allocation, VipNetwork, VipNetworkSpec};
 use super::detection::Detection;
 use super::membership::{Exclusion, Membership};
 use super::objects::{Objects, created};
+use crate::cidr;
 use crate::runtime::outage::Outages;
 
 /// A VipNetwork that is not being deleted.
@@ -55,6 +56,12 @@ impl Network {
     /// Whether a Service can ask for it by this name.
     pub(crate) fn is_called(&self, pool: &str) -> bool {
         pool == self.name || self.spec.pool_name.as_deref() == Some(pool)
+    }
+
+    /// Whether its pool has an address, even if the VipNetwork is not in force.
+    pub(crate) fn has_in_pool(&self, ip: IpAddr) -> bool {
+        let mut ranges = self.spec.pool.iter().filter_map(|text| cidr::range(text));
+        ranges.any(|(first, last)| (first..=last).contains(&ip))
     }
 
     /// Whether a device uses an address of the pool, once a node has probed it.

@@ -179,18 +179,34 @@ impl Service {
         }
     }
 
-    /// Puts the host parts that it lists, such as `::53`, into the prefix of the one VipNetwork that they can mean.
+    /// Puts the host parts that it lists, such as `::53`, into the one prefix that each can mean: that of the pools that
+    /// have it, or else that of all VipNetworks.
     pub(super) fn complete_host_parts(&mut self, networks: &[Network]) {
         let is_asked = |network: &&Network| self.pool.as_ref().is_none_or(|pool| network.is_called(pool));
-        let mut following =
-            networks.iter().filter(|network| network.detection.follows_prefix).filter(is_asked);
-        let (Some(network), None) = (following.next(), following.next()) else { return };
-        let Some(prefix) = cidr::network(&network.spec.network_cidr) else { return };
+        let following = networks.iter().filter(|network| network.detection.follows_prefix).filter(is_asked);
         for text in &mut self.requested {
-            if let Some(host) = cidr::address(text).filter(|ip| is_host_part(*ip)) {
-                *text = in_prefix(host, prefix).to_string();
+            let Some(host) = cidr::address(text).filter(|ip| is_host_part(*ip)) else { continue };
+            let whole = |network: &Network| Some(in_prefix(host, cidr::network(&network.spec.network_cidr)?));
+            let pools =
+                following.clone().filter(|network| network.has_in_pool(whole(network).unwrap_or(host)));
+            let mut meanings: BTreeSet<Option<IpAddr>> = pools.map(whole).collect();
+            if meanings.is_empty() {
+                meanings = following.clone().map(whole).collect();
+            }
+            if let (Some(Some(ip)), 1) = (meanings.first(), meanings.len()) {
+                *text = ip.to_string();
             }
         }
+    }
+
+    /// The pool that it asks for, if it lists no address.
+    pub(crate) fn asked_pool(&self) -> Option<&String> {
+        self.unnamed.as_ref()?.network.as_ref()
+    }
+
+    /// Whether it asks for no particular pool, or for that of this VipNetwork.
+    pub(crate) fn accepts(&self, network: &Network) -> bool {
+        self.asked_pool().is_none_or(|pool| network.is_called(pool))
     }
 
     /// Whether a Service proxy forwards what comes to an address of this family: it passes over the external addresses

@@ -11,7 +11,7 @@ use super::memory::Memory;
 use super::networks::{ActiveNetwork, Networks};
 use super::sharing::{self, Admission, Conflict};
 use crate::cidr;
-use crate::vip::inputs::{Address, Inputs, Network, Service};
+use crate::vip::inputs::{Address, Inputs, Service};
 use crate::vip::refusal::Refusal;
 
 /// An address that a Service may have.
@@ -178,7 +178,7 @@ impl<'a> Grants<'a> {
     fn grant(&self, service: &'a Service, ip: IpAddr) -> Result<Grant<'a>, Refusal> {
         let admission = self.admissions.get(&ip);
         if let Some(network) = self.networks.of(ip)
-            && !admits(self.inputs, network.input, service)
+            && !self.inputs.admits(network.input, &service.key.namespace)
         {
             return Err(Refusal::NamespaceNotAllowed(network.input.name.clone()));
         }
@@ -245,14 +245,9 @@ pub(crate) fn eligible<'a>(
     listed.filter(|&ip| {
         service.serves(ip)
             && networks.of(ip).is_none_or(|network| {
-                admits(inputs, network.input, service) && !network.withholds(service, ip)
+                inputs.admits(network.input, &service.key.namespace) && !network.withholds(service, ip)
             })
     })
-}
-
-/// Whether a Service may have VIPs of a network, by the labels of its namespace.
-pub(crate) fn admits(inputs: &Inputs, network: &Network, service: &Service) -> bool {
-    inputs.admits(network, &service.key.namespace)
 }
 
 /// The VipAddress that represents each address of a Service: managed by this controller, not being deleted, and of

@@ -1,9 +1,11 @@
-//! Validates the VipNetworks, decides which of two overlapping ones is in force, and normalises their `sourceCIDRs`.
+//! Validates the VipNetworks, decides which overlapping ones are in force, and normalises their `sourceCIDRs`.
 //!
 //! # Reasons: VipNetwork
 //!
 //! - `InvalidNetworkCIDR`, `InvalidGatewayIP`, `InvalidSourceCIDR`, `InvalidPool`: That field is invalid, so the
 //!   network has no effect.
+
+mod lan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +15,7 @@ use litek8s_crds::BgpAdvertisement;
 use litek8s_crds::detection::is_on_link;
 
 use super::memory::Memory;
-use crate::cidr;
+use crate::cidr::{self, Range, range};
 use crate::vip::inputs::{AddressKey, Inputs, Network, Node, Service};
 
 /// A VipNetwork in force.
@@ -43,7 +45,9 @@ pub(crate) enum NetworkProblem {
     /// The nodes have not found its link. Existing VipAddresses of it stay as they are.
     Undetected { reason: &'static str, message: String },
     /// It overlaps with a VipNetwork that is in force. Its VipAddresses are deleted.
-    Overlaps { winner: String, cidr: IpNet },
+    Overlaps { message: String },
+    /// It could share its LAN, but another pool has one of its addresses. Existing VipAddresses of it stay as they are.
+    PoolsOverlap { message: String },
 }
 
 /// All VipNetworks by name, divided into those in force and those refused.
@@ -53,17 +57,37 @@ pub(crate) struct Networks<'a> {
     pub(crate) refused: BTreeMap<&'a str, NetworkProblem>,
     /// The CIDRs of the refused networks, so that an error can name them instead of "no network".
     disabled: Vec<(IpNet, &'a Network)>,
+    /// The networks that are [frozen](Self::frozen). The addresses of their pools wait for them.
+    waiting: Vec<&'a Network>,
+    /// The addresses in use whose network the pools do not decide.
+    pinned: BTreeMap<IpAddr, &'a Network>,
 }
 
 impl<'a> Networks<'a> {
-    /// The network in force that contains an address.
+    /// The network in force that an address belongs to. Of those that share a LAN, it is the one with the address in its
+    /// pool. An address outside all pools belongs to the one that allows the most, or else to the oldest.
     pub(crate) fn of(&self, ip: IpAddr) -> Option<&ActiveNetwork<'a>> {
-        self.enabled.values().find(|network| network.cidr.contains(&ip))
+        if let Some(network) = self.pinned.get(&ip) {
+            return self.enabled.get(network.name.as_str());
+        }
+        let on_lan = self.enabled.values().filter(|network| network.cidr.contains(&ip));
+        let best = on_lan.min_by_key(|network| {
+            let Network { spec, created, .. } = network.input;
+            let strictness = spec.pool_only.map_or(1, |is_strict| 2 * u8::from(is_strict));
+            (!network.has_in_pool(ip), strictness, spec.namespace_selector.is_some(), *created)
+        });
+        best.filter(|best| best.pool.is_empty() || best.has_in_pool(ip) || self.waiting_for(ip).is_none())
     }
 
-    /// A refused network that contains an address.
+    /// The refused network that an address belongs to, if [`Self::of`] finds none.
     pub(crate) fn disabled_of(&self, ip: IpAddr) -> Option<&'a Network> {
-        self.disabled.iter().find(|(cidr, _)| cidr.contains(&ip)).map(|&(_, network)| network)
+        let containing =
+            || self.disabled.iter().find(|(cidr, _)| cidr.contains(&ip)).map(|&(_, network)| network);
+        self.pinned.get(&ip).copied().or_else(|| self.waiting_for(ip)).or_else(containing)
+    }
+
+    fn waiting_for(&self, ip: IpAddr) -> Option<&'a Network> {
+        self.waiting.iter().copied().find(|network| network.has_in_pool(ip))
     }
 
     /// The network that contains an address, whether it is in force or not.
@@ -75,7 +99,11 @@ impl<'a> Networks<'a> {
     pub(crate) fn frozen(&self, name: &str) -> bool {
         matches!(
             self.refused.get(name),
-            Some(NetworkProblem::NotAccepted { .. } | NetworkProblem::Undetected { .. })
+            Some(
+                NetworkProblem::NotAccepted { .. }
+                    | NetworkProblem::Undetected { .. }
+                    | NetworkProblem::PoolsOverlap { .. }
+            )
         )
     }
 }
@@ -153,8 +181,10 @@ impl ActiveNetwork<'_> {
     }
 }
 
-/// Validates all VipNetworks. Of overlapping ones, those with VipAddresses win, then the more specific, then the older,
-/// then the first by name. A network only loses to one that is in force itself. A network whose VipAddresses are being
+/// Validates all VipNetworks. Of overlapping ones that cannot share their LAN, those with VipAddresses win, then the more
+/// specific, then the older, then the first by name.
+///
+/// A network only loses to one that is in force itself. A network whose VipAddresses are being
 /// recreated still counts as having them.
 pub(crate) fn judge<'a>(inputs: &'a Inputs, memory: &Memory) -> Networks<'a> {
     let moving = memory.intents.values().filter_map(|intent| intent.network.as_deref());
@@ -184,9 +214,8 @@ pub(crate) fn judge<'a>(inputs: &'a Inputs, memory: &Memory) -> Networks<'a> {
         (!occupied.contains(input.name.as_str()), prefix, input.created, &input.name)
     });
     for network in usable {
-        let winner = networks.enabled.values().find(|other| cidr::overlap(&other.cidr, &network.cidr));
-        if let Some(winner) = winner {
-            let problem = NetworkProblem::Overlaps { winner: winner.input.name.clone(), cidr: winner.cidr };
+        let problem = networks.enabled.values().find_map(|winner| lan::conflict(&network, winner, &occupied));
+        if let Some(problem) = problem {
             networks.disabled.push((network.cidr, network.input));
             networks.refused.insert(&network.input.name, problem);
         } else {
@@ -194,14 +223,23 @@ pub(crate) fn judge<'a>(inputs: &'a Inputs, memory: &Memory) -> Networks<'a> {
         }
     }
     networks.disabled.sort_by_key(|&(cidr, network)| (cidr, &network.name));
+    networks.waiting = inputs.networks.iter().filter(|network| networks.frozen(&network.name)).collect();
+    networks.waiting.sort_by_key(|&network| &network.name);
+    networks.pinned = lan::pinned(inputs, memory, &networks);
     networks
 }
 
 fn read(input: &Network) -> Result<ActiveNetwork<'_>, NetworkProblem> {
+    let refuse = |reason, message| NetworkProblem::NotAccepted { reason, message };
+    // The API cannot compare IPv6 addresses. This comes first, because no node may find a link for such a pool.
+    if let Some(text) = input.spec.pool.iter().find(|text| text.contains('-') && range(text).is_none()) {
+        let message =
+            format!("pool: {text} is not a range: give two addresses of one family, the lower address first");
+        return Err(refuse("InvalidPool", message));
+    }
     if let Some((reason, message)) = input.detection.problem.clone() {
         return Err(NetworkProblem::Undetected { reason, message });
     }
-    let refuse = |reason, message| NetworkProblem::NotAccepted { reason, message };
     let (spec, bgp) = (&input.spec, input.spec.bgp.as_ref());
     let cidr = cidr::network(&spec.network_cidr)
         .ok_or_else(|| refuse("InvalidNetworkCIDR", format!("{} is not a network", spec.network_cidr)))?
@@ -236,19 +274,6 @@ fn read(input: &Network) -> Result<ActiveNetwork<'_>, NetworkProblem> {
     }
     let (remembered, exempt) = Default::default();
     Ok(ActiveNetwork { input, cidr, gateway, bgp, sources, pool: merged(pool), remembered, exempt, warnings })
-}
-
-/// A range of addresses, from the first to the last.
-pub(crate) type Range = (IpAddr, IpAddr);
-
-/// Parses a network in CIDR notation, a range (`first-last`) or a single address.
-pub(crate) fn range(text: &str) -> Option<Range> {
-    if let Some(network) = cidr::network(text) {
-        return Some((network.network(), network.broadcast()));
-    }
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (cidr::address(first)?, cidr::address(last)?);
-    (first.is_ipv4() == last.is_ipv4() && first <= last).then_some((first, last))
 }
 
 /// Merges overlapping ranges, and sorts them.

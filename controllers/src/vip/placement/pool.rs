@@ -10,17 +10,18 @@ mod users;
 
 use std::borrow::Cow;
 use std::cell::LazyCell;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use litek8s_crds::VipService;
 use litek8s_crds::detection::in_prefix;
 
-use super::grants::{admits, eligible};
+use super::grants::eligible;
 use super::memory::Memory;
-use super::networks::{self, ActiveNetwork, Networks, Range};
+use super::networks::{self, ActiveNetwork, Networks};
 use super::trials::Trials;
-use crate::cidr;
+use crate::cidr::{self, Range};
 use crate::vip::inputs::{Inputs, Network, Service, Unnamed};
 use crate::vip::refusal::Refusal;
 pub(super) use previous::not_restored;
@@ -147,7 +148,7 @@ pub(crate) fn given(inputs: &Inputs) -> BTreeMap<String, Vec<IpAddr>> {
 fn renumbered(networks: &Networks<'_>, service: &Service, old: IpAddr) -> Option<IpAddr> {
     let following = networks.enabled.values().filter(|network| network.input.detection.follows_prefix);
     let mut asked =
-        following.filter(|network| is_asked(service, network.input) && networks.any_of(old).is_none());
+        following.filter(|network| service.accepts(network.input) && networks.any_of(old).is_none());
     asked.find_map(|network| Some(in_prefix(old, network.cidr)).filter(|new| network.has_in_pool(*new)))
 }
 
@@ -161,22 +162,19 @@ fn families(service: &Service) -> Vec<&'static str> {
 /// Whether a Service may keep an address. If its VipNetwork is gone or not in force, it may: the address works again
 /// when the network returns.
 fn may_keep(inputs: &Inputs, networks: &Networks<'_>, service: &Service, ip: IpAddr) -> bool {
-    networks.any_of(ip).is_none_or(|network| is_asked(service, network))
-        && networks
-            .of(ip)
-            .is_none_or(|network| admits(inputs, network.input, service) && !network.withholds(service, ip))
+    // The address of a deleted pool still lies in the other networks of its LAN.
+    let has_lost_pool = |network: &Network| {
+        !network.spec.pool.is_empty()
+            && !network.has_in_pool(ip)
+            && !inputs.networks.iter().any(|network| service.accepts(network))
+    };
+    networks.any_of(ip).is_none_or(|network| service.accepts(network) || has_lost_pool(network))
+        && networks.of(ip).is_none_or(|network| {
+            inputs.admits(network.input, &service.key.namespace) && !network.withholds(service, ip)
+        })
 }
 
-/// Whether a Service asks for any pool, or for that of this VipNetwork.
-fn is_asked(service: &Service, network: &Network) -> bool {
-    asked_pool(service).is_none_or(|pool| network.is_called(pool))
-}
-
-fn asked_pool(service: &Service) -> Option<&String> {
-    service.unnamed.as_ref()?.network.as_ref()
-}
-
-/// The VipNetworks from whose pools a Service may get an address of this family.
+/// The VipNetworks from whose pools a Service may get an address of this family, in the order in which they are tried.
 fn pools<'a>(
     inputs: &Inputs,
     networks: &'a Networks<'a>,
@@ -184,15 +182,23 @@ fn pools<'a>(
     family: &'static str,
 ) -> Result<Vec<&'a ActiveNetwork<'a>>, Refusal> {
     let pools = networks.enabled.values().filter(|network| {
-        is_asked(service, network.input)
+        service.accepts(network.input)
+            && (service.asked_pool().is_some() || network.input.spec.auto_assign != Some(false))
             && cidr::family(network.gateway) == family
             && !network.pool.is_empty()
-            && admits(inputs, network.input, service)
+            && inputs.admits(network.input, &service.key.namespace)
     });
-    let pools: Vec<&ActiveNetwork<'_>> = pools.collect();
-    if pools.is_empty() {
-        return Err(Refusal::NoPool { family, network: asked_pool(service).cloned() });
+    let by_name: Vec<&ActiveNetwork<'_>> = pools.collect();
+    if by_name.is_empty() {
+        return Err(Refusal::NoPool { family, network: service.asked_pool().cloned() });
     }
+    // Within one LAN, the namespace's own pool comes first. Small pools come last, as they are usually meant for one Service.
+    let mut pools = by_name.clone();
+    pools.sort_by_key(|network| {
+        let lan = by_name.iter().position(|other| other.cidr == network.cidr);
+        let addresses = network.pool.iter().map(size).fold(0, u128::saturating_add);
+        (lan, network.input.spec.namespace_selector.is_none(), Reverse(addresses))
+    });
     Ok(pools)
 }
 
@@ -230,10 +236,8 @@ impl Taken {
 
     /// How many addresses of a network's pool are free; `None` if it has no pool.
     pub(crate) fn free(&self, network: &ActiveNetwork<'_>) -> Option<i64> {
-        let free = |&(first, last): &Range| {
-            let size = (bits(last) - bits(first)).saturating_add(1);
-            size.saturating_sub(self.0.range(first..=last).count() as u128)
-        };
+        let free =
+            |range: &Range| size(range).saturating_sub(self.0.range(range.0..=range.1).count() as u128);
         let free = network.pool.iter().map(free).fold(0, u128::saturating_add);
         (!network.pool.is_empty()).then(|| i64::try_from(free).unwrap_or(i64::MAX))
     }
@@ -273,6 +277,10 @@ fn following(ip: IpAddr) -> Option<IpAddr> {
         IpAddr::V4(four) => four.to_bits().checked_add(1).map(|bits| Ipv4Addr::from_bits(bits).into()),
         IpAddr::V6(six) => six.to_bits().checked_add(1).map(|bits| Ipv6Addr::from_bits(bits).into()),
     }
+}
+
+fn size(&(first, last): &Range) -> u128 {
+    (bits(last) - bits(first)).saturating_add(1)
 }
 
 fn bits(ip: IpAddr) -> u128 {

@@ -21,7 +21,8 @@
 //! - `InForce`: The network is in effect.
 //! - `Served`: No node reports a problem with the network.
 //! - `NoNodeAttached`: No node is on the detected LAN, and the network waits for one.
-//! - `Overlaps`: Another VipNetwork takes precedence: one with VIPs, else the more specific, else the older.
+//! - `Overlaps`: Another VipNetwork has the same addresses, and takes precedence: one with VIPs, else the more
+//!   specific, else the older.
 //! - `NodesCannotServe`: Some nodes cannot serve the network.
 //! - `VipsImpaired`: A node with a VIP does not forward packets, cannot find the router, or has a smaller subnet.
 
@@ -180,8 +181,7 @@ pub(crate) fn network(
         Some(NetworkProblem::Undetected { reason, message }) => {
             (accepted, Verdict::new(false, reason, message))
         }
-        Some(NetworkProblem::Overlaps { winner, cidr }) => {
-            let message = format!("{} overlaps {cidr} of VipNetwork {winner}", input.spec.network_cidr);
+        Some(NetworkProblem::Overlaps { message } | NetworkProblem::PoolsOverlap { message }) => {
             (accepted, Verdict::new(false, "Overlaps", message))
         }
     };

@@ -169,8 +169,11 @@ impl Trials {
 
 /// The VipNetwork of an address, if a node can probe it.
 fn probed_network(inputs: &Inputs, ip: IpAddr) -> Option<&Network> {
-    let mut probed = inputs.networks.iter().filter(|network| network.membership.prober.is_some());
-    probed.find(|network| cidr::network(&network.spec.network_cidr).is_some_and(|cidr| cidr.contains(&ip)))
+    let contains =
+        |network: &&Network| cidr::network(&network.spec.network_cidr).is_some_and(|cidr| cidr.contains(&ip));
+    let probed =
+        inputs.networks.iter().filter(|network| network.membership.prober.is_some()).filter(contains);
+    probed.min_by_key(|network| (!network.has_in_pool(ip), &network.name))
 }
 
 fn by_ip(inputs: &Inputs) -> BTreeMap<IpAddr, &Address> {

@@ -67,7 +67,7 @@ pub(super) fn cure(reason: &str) -> &'static str {
         "NodeCutOff" | "NodeDead" | "NodeSilent" => "see the finding about that node",
         "NodeFull" => "give the VipConfig a wider firewallMarkMask",
         "NodeLimit" => "raise the VipConfig's maxAddressCount, or run endpoints on more nodes",
-        "Overlaps" => "delete one of the two VipNetworks, or narrow its networkCIDR",
+        "Overlaps" => "give the two VipNetworks the same network and separate pools, or delete one of them",
         "Detecting" | "Pending" => {
             "wait a moment; if this persists, see the findings about the nodes and their VIPs"
         }

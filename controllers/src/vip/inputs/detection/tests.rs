@@ -145,6 +145,35 @@ fn a_pool_on_no_link_says_what_each_node_has() {
 }
 
 #[test]
+fn a_further_pool_joins_the_home_of_the_first() {
+    let mut first = World::two_homes().network;
+    first.metadata.name = Some("first".into());
+    let ready = json!({"type": "Ready", "status": "True", "reason": "InForce", "message": "",
+        "lastTransitionTime": Time(at(0))});
+    first.status.as_mut().unwrap().conditions = vec![from_value(ready).unwrap()];
+    let beside_first = |pool: &str| {
+        let mut world = World::new(pool, &["a", "c"]);
+        world.objects.networks.push(Arc::new(first.clone()));
+        world
+    };
+
+    let mut world = beside_first("192.168.1.40");
+    world.outages.insert("a".into(), Outage::Dead);
+    world.hears("c", OTHER);
+    assert_eq!(world.attached(), DETECTING);
+    world.second = 60;
+    assert_eq!(world.attached(), "NoLink");
+    world.outages.clear();
+    world.hears("a", HOME);
+    assert_eq!(world.attached(), "a");
+
+    let mut world = beside_first("10.0.0.40");
+    world.is_elsewhere("a");
+    world.finds("c", ("eth0", "10.0.0.0/24", "10.0.0.1"), OTHER);
+    assert_eq!(world.attached(), "c");
+}
+
+#[test]
 fn two_homes_with_the_same_addresses_are_never_one_link() {
     let mut world = World::at_home(&[("a", HOME), ("b", HOME), ("c", OTHER)]);
     assert_eq!(world.attached(), "SeveralLinks");

@@ -49,7 +49,9 @@ fn a_network_that_cannot_be_used_says_why() {
         assert!(judged.frozen("n"));
         match &judged.refused["n"] {
             NetworkProblem::NotAccepted { reason, .. } => assert_eq!(*reason, expected, "{cidr} {gateway}"),
-            other @ (NetworkProblem::Overlaps { .. } | NetworkProblem::Undetected { .. }) => {
+            other @ (NetworkProblem::Overlaps { .. }
+            | NetworkProblem::PoolsOverlap { .. }
+            | NetworkProblem::Undetected { .. }) => {
                 panic!("{other:?}")
             }
         }

@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use litek8s_crds::VipService;
 
-use super::{families, is_asked, renumbered};
+use super::{families, renumbered};
 use crate::cidr;
 use crate::vip::inputs::{Inputs, Network, Service};
-use crate::vip::placement::grants::admits;
 use crate::vip::placement::memory::Memory;
-use crate::vip::placement::networks::{Networks, range};
+use crate::vip::placement::networks::Networks;
 
 /// The previous addresses of these Services that are still in their pools, each with its Service and that Service's
 /// position. Those from backups come first, so that a restore also undoes a swap. The others follow, for each Service the
@@ -41,7 +40,8 @@ pub(super) fn wishes<'a>(
         wishes.extend(remembered.get(&service.key).into_iter().flatten().map(|&ip| (service, at, ip)));
     }
     wishes.retain(|&(service, _, ip)| {
-        let is_available = |network: &Network| is_asked(service, network) && admits(inputs, network, service);
+        let is_available =
+            |network: &Network| service.accepts(network) && inputs.admits(network, &service.key.namespace);
         families(service).contains(&cidr::family(ip))
             && pool_of(inputs, networks, ip).is_some_and(is_available)
     });
@@ -54,14 +54,7 @@ fn pool_of<'a>(inputs: &'a Inputs, networks: &Networks<'a>, ip: IpAddr) -> Optio
     if let Some(network) = networks.of(ip) {
         return network.has_in_pool(ip).then_some(network.input);
     }
-    inputs.networks.iter().find(|network| {
-        network
-            .spec
-            .pool
-            .iter()
-            .filter_map(|text| range(text))
-            .any(|(first, last)| (first..=last).contains(&ip))
-    })
+    inputs.networks.iter().find(|network| network.has_in_pool(ip))
 }
 
 /// The addresses that a restored Service does not get back, each with the one that it gets instead. Empty once the new

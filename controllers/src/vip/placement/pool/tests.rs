@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::vip::fixture::{address, at, decide, execute, inputs, network, placements, service, settle};
 use crate::vip::placement::decision::Decision;
-use crate::vip::placement::networks::{merged, range};
+use crate::vip::placement::networks::merged;
 use crate::vip::placement::report::ServiceReport;
 
 /// Services that list no address, each with an endpoint on `a`, and a pool.
@@ -259,7 +259,7 @@ fn each_family_has_an_address_and_one_will_do_where_the_service_says_so() {
 
 #[test]
 fn ranges_are_read_and_joined() {
-    let range = |text: &str| range(text).map(|(first, last)| format!("{first} {last}"));
+    let range = |text: &str| cidr::range(text).map(|(first, last)| format!("{first} {last}"));
     assert_eq!(range("203.0.113.64/26").as_deref(), Some("203.0.113.64 203.0.113.127"));
     assert_eq!(range("2001:db8::1-2001:db8::f").as_deref(), Some("2001:db8::1 2001:db8::f"));
     assert_eq!(range("203.0.113.9").as_deref(), Some("203.0.113.9 203.0.113.9"));
