@@ -78,6 +78,8 @@ class Reader:
             nfs: f"hostPath: {{path: {cluster.directory}/nas}}",
             "ifconfig.me": f"ifconfig.me:{MIRROR_PORT}",
             PUBLISHED_CRDS: os.environ.get("GATEWAY_API_CRDS", "crds.json"),
+            "[192.168.1.20]": f"[{LAPTOP}]",
+            "port: 5000}": f"port: {MIRROR_PORT}}}",
             "node/pi": "node/home-b",
             "hostname: pi": "hostname: home-b",
         }
@@ -251,6 +253,31 @@ def raspberry_pi(reader: Reader) -> None:
     expect(reader.type(check).endswith(f"\n{os.uname().machine}\n"), "the Job printed another architecture")
 
 
+def one_source_address(reader: Reader) -> None:
+    install, check = reader.blocks("one-source-address")
+    reader.type(install)
+    with mirror(reader.laptop) as seen:
+        answers = eventually("every client to connect", lambda: reader.type(check), interval=1)
+    expect(answers == "192.168.1.49" * len(MEMBERS) and seen == {("192.168.1.49", "/")}, seen)
+    await_no_finding(reader)
+    reader.type("kubectl delete -f one-source-address.yaml")
+
+
+def device_through_two_nodes(reader: Reader) -> None:
+    publish, start_client, check = reader.blocks("device-through-two-nodes")
+    reader.type(publish + start_client)
+    nodes = {reader.cluster.kubectl_get("node", name)["status"]["addresses"][0]["address"]: name for name in HOME_NODES}
+
+    def node_in_between() -> str:
+        """The device answers with the address of its client."""
+        return nodes[reader.type(check)]
+
+    with mirror(reader.laptop):
+        first = eventually("the device to answer", node_in_between, interval=1)
+        reader.cluster.set_power(MEMBERS[first], on=False)
+        expect(eventually("the device to answer again", node_in_between, interval=1) != first, f"{first} is off")
+
+
 def dns_blocker(reader: Reader) -> None:
     install, check = reader.blocks("dns-blocker")
 
@@ -266,16 +293,19 @@ def dns_blocker(reader: Reader) -> None:
         logs = reader.cluster.kubectl("logs", "--selector=app=pihole", "--tail=-1")
         expect(f"doubleclick.net from {LAPTOP}" in logs, logs)
         await_no_finding(reader)
-        reader.cluster.set_power(MEMBERS[holder(reader.cluster, "pihole")], on=False)
+        member = MEMBERS[holder(reader.cluster, "pihole")]
+        reader.cluster.set_power(member, on=False)
         eventually("the other node to answer", resolve, interval=1)
+        reader.cluster.set_power(member, on=True)
 
 
 def await_no_finding(reader: Reader) -> None:
     eventually("no finding", lambda: expect_no_finding(doctor(reader.cluster)), interval=2)
 
 
-# The last one leaves a node without power.
-RECIPES = [media_server, vpn_kill_switch, home_assistant, gateway_api, raspberry_pi, dns_blocker]
+# The last two cut a node's power.
+RECIPES = [media_server, vpn_kill_switch, home_assistant, gateway_api, raspberry_pi, one_source_address]
+RECIPES += [dns_blocker, device_through_two_nodes]
 
 
 def main() -> None:

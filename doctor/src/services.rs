@@ -8,6 +8,7 @@
 //! - `ExternalNameIsAddress`: The Service's `externalName` is an IP address.
 
 mod addresses;
+mod devices;
 mod endpoint_nodes;
 mod endpoint_ports;
 mod reachability;
@@ -91,6 +92,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     }
     report.findings.extend(endpoint_ports::findings(cluster));
     report.findings.extend(endpoint_nodes::findings(cluster));
+    report.findings.extend(devices::findings(cluster));
     report.findings.extend(services.iter().flat_map(Reported::findings));
     report.findings.extend(services.iter().filter_map(alias_of_address));
     let preserving = services
