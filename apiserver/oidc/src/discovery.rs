@@ -1,10 +1,9 @@
 //! Fetches an issuer's keys by OpenID Connect Discovery 1.0: only over HTTPS, and bounded in time and size.
 
-use std::error::Error;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use litek8s_daemon::tls::ServerVerifier;
+use litek8s_http::{BodyError, read_body, root_cause};
 use litek8s_machinery::field::FieldError;
 use reqwest::{Client, Url};
 use rustls::pki_types::CertificateDer;
@@ -15,7 +14,7 @@ use crate::config::IssuerConfig;
 use crate::keys::KeySet;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_DOCUMENT_BYTES: usize = 1024 * 1024;
+const MAX_DOCUMENT_BYTES: u64 = 1024 * 1024;
 
 /// Where an issuer's keys come from. Keys are kept across a reload as long as this stays the same.
 #[derive(Clone, PartialEq, Eq)]
@@ -74,15 +73,8 @@ impl Discovery {
             .client()
             .map_err(|error| error.to_string())?
             .with_no_client_auth();
-        let builder = Client::builder()
-            .user_agent(concat!("litek8s/", env!("CARGO_PKG_VERSION")))
-            .https_only(true)
-            .timeout(REQUEST_TIMEOUT)
-            .pool_max_idle_per_host(0)
-            .tls_backend_preconfigured(tls);
-        let host = self.url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
-        let builder = if is_loopback { builder.no_proxy() } else { builder };
+        let builder =
+            litek8s_http::builder(tls).https_only(true).timeout(REQUEST_TIMEOUT).pool_max_idle_per_host(0);
         builder.build().map_err(root_cause)
     }
 
@@ -108,25 +100,12 @@ fn https_url(path: &str, text: &str) -> Result<Url, FieldError> {
 }
 
 async fn get(client: &Client, url: &str) -> Result<Vec<u8>, String> {
-    let mut response = client.get(url).send().await.map_err(root_cause)?;
+    let response = client.get(url).send().await.map_err(root_cause)?;
     if !response.status().is_success() {
         return Err(response.status().to_string());
     }
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
-        if body.len() + chunk.len() > MAX_DOCUMENT_BYTES {
-            return Err(format!("the response is larger than {MAX_DOCUMENT_BYTES} bytes"));
-        }
-        body.extend_from_slice(&chunk);
-    }
-    Ok(body)
-}
-
-/// The outer errors say only that a request has failed.
-fn root_cause(error: reqwest::Error) -> String {
-    let mut cause: &dyn Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
+    read_body(response, MAX_DOCUMENT_BYTES).await.map_err(|error| match error {
+        BodyError::TooLarge(limit) => format!("the response is larger than {limit} bytes"),
+        BodyError::Network(error) => root_cause(error),
+    })
 }

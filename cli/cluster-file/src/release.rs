@@ -7,11 +7,12 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use data_encoding::HEXLOWER;
+use litek8s_daemon::tls::ServerVerifier;
 use litek8s_daemon::{outln, text};
+use litek8s_http::{BodyError, read_body, root_cause};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -172,25 +173,28 @@ async fn fetch(location: &str, name: &str, limit: u64) -> Result<Vec<u8>> {
     read.await.with_context(|| path.display().to_string())
 }
 
-/// Downloads use the user's curl, which all three systems have, and which knows their proxies and certificates.
+/// Trusts the machine's certificate authorities, and follows redirects only to other https:// URLs.
 async fn download(url: &str, limit: u64) -> Result<Vec<u8>> {
-    let options = "--fail --silent --show-error --location --globoff --proto =https --proto-redir =https \
-                   --connect-timeout 30 --speed-time 60 --url";
-    let mut curl = tokio::process::Command::new("curl");
-    curl.args(options.split(' ')).arg(url).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut curl = curl.kill_on_drop(true).spawn().context("failed to run curl")?;
-    // Before version 8.4, curl's own limit applies only if the server announces the size.
-    let content = read_at_most(curl.stdout.take().context("curl has no output")?, limit).await?;
-    let output = curl.wait_with_output().await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(content)
+    let trusted = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?.certs;
+    let tls = ServerVerifier::trusting(trusted).client()?.with_no_client_auth();
+    let client = litek8s_http::builder(tls).https_only(true).build()?;
+    let response = client.get(url).send().await.map_err(|error| anyhow!(root_cause(error)))?;
+    ensure!(response.status().is_success(), "the server answered {}", response.status());
+    read_body(response, limit).await.map_err(|error| match error {
+        BodyError::TooLarge(limit) => too_large(limit),
+        BodyError::Network(error) => anyhow!(root_cause(error)),
+    })
 }
 
 async fn read_at_most(source: impl AsyncRead + Unpin, limit: u64) -> Result<Vec<u8>> {
     let (mut source, mut content) = (source.take(limit + 1), Vec::new());
     source.read_to_end(&mut content).await?;
-    ensure!(source.limit() > 0, "it has more than {limit} bytes, so it is not a release's file");
+    ensure!(source.limit() > 0, too_large(limit));
     Ok(content)
+}
+
+fn too_large(limit: u64) -> anyhow::Error {
+    anyhow!("it has more than {limit} bytes, so it is not a release's file")
 }
 
 #[cfg(test)]

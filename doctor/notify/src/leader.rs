@@ -101,8 +101,8 @@ impl Notifier {
                 () = tokio::time::sleep(wait) => {}
                 evaluation = self.evaluator.next(&self.spec) => self.observe(evaluation?),
                 finished = self.dispatcher.finished() => {
-                    let (name, payload, error) = finished?;
-                    self.status.record(&name, &payload, error, now());
+                    let (name, payload, failure) = finished?;
+                    self.status.record(&name, &payload, failure, now());
                 }
             }
         }

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::object::{Format, Receiver};
+use crate::response::Failure;
 use crate::status::{Change, Delivery, Message, Status, Test};
 
 /// When a further message arrives, the oldest is dropped for the receivers that have not accepted it.
@@ -83,12 +84,17 @@ impl Status {
         self.queue.iter().filter(|message| delivery.waits_for(message))
     }
 
-    /// Records how a request has ended.
-    pub(crate) fn record(&mut self, name: &str, payload: &Payload, error: Option<String>, now: Timestamp) {
+    /// Records how a request has ended. A message that is refused for good is dropped, so that it blocks no later one.
+    pub(crate) fn record(&mut self, name: &str, payload: &Payload, failure: Option<Failure>, now: Timestamp) {
         let Some(delivery) = self.receivers.iter_mut().find(|delivery| delivery.name == name) else { return };
+        let is_final = failure.as_ref().is_some_and(|failure| failure.is_final);
+        let error = failure.map(|failure| failure.message);
         match payload {
             Payload::Message(message) if error.is_none() && delivery.waits_for(message) => {
                 (delivery.last_message, delivery.delivered) = (message.id, delivery.delivered + 1);
+            }
+            Payload::Message(message) if is_final && delivery.waits_for(message) => {
+                (delivery.last_message, delivery.dropped) = (message.id, delivery.dropped + 1);
             }
             Payload::Test(request) if *request == self.test_request => {
                 delivery.test = Some(if error.is_none() { Test::Delivered } else { Test::Failed });
@@ -136,7 +142,7 @@ mod tests {
         status.set_receivers(&with_receivers(&["works", "fails", "heartbeat"]));
         for _ in 0..100 {
             status.enqueue(vec![change(Severity::Error, false)], NOW);
-            for (index, error) in [(0, None), (1, Some("refused".to_owned()))] {
+            for (index, error) in [(0, None), (1, Some(Failure::from("refused".to_owned())))] {
                 let delivery = status.receivers[index].clone();
                 let next = status.waiting(&delivery).next().cloned().unwrap();
                 status.record(&delivery.name, &Payload::Message(next), error, NOW);
@@ -152,6 +158,18 @@ mod tests {
 
         status.set_receivers(&with_receivers(&["works", "new"]));
         assert_eq!(status.queue, []);
+    }
+
+    #[test]
+    fn a_message_that_is_refused_for_good_blocks_no_later_one() {
+        let mut status = Status::default();
+        status.set_receivers(&with_receivers(&["phone"]));
+        (0..2).for_each(|_| status.enqueue(vec![change(Severity::Error, false)], NOW));
+        let failure = Failure { is_final: true, ..Failure::from("too large".to_owned()) };
+        status.record("phone", &Payload::Message(status.queue[0].clone()), Some(failure), NOW);
+        let phone = &status.receivers[0];
+        assert_eq!(Vec::from_iter(status.waiting(phone).map(|message| message.id)), [2]);
+        assert_eq!((phone.delivered, phone.dropped, phone.error.as_deref()), (0, 1, Some("too large")));
     }
 
     #[test]
@@ -176,7 +194,7 @@ mod tests {
         status.request_test(second.as_ref());
         status.record("phone", &Payload::Test(first), None, NOW);
         assert_eq!(status.receivers[0].test, Some(Test::Pending));
-        status.record("phone", &Payload::Test(second.clone()), Some("refused".to_owned()), NOW);
+        status.record("phone", &Payload::Test(second.clone()), Some("refused".to_owned().into()), NOW);
         status.request_test(second.as_ref());
         assert_eq!(status.receivers[0].test, Some(Test::Failed));
     }

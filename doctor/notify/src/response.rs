@@ -1,13 +1,34 @@
 //! Whether a receiver has accepted a request. Some receivers refuse with a status of 200, and say so only in the body. An
 //! error never quotes the response, which may repeat the URL. Pure.
 
+use std::time::Duration;
+
 use http::StatusCode;
 use serde_json::Value;
 
 /// How much of a body is read. The refusals are short.
-pub(crate) const MAX_BODY: usize = 4096;
+pub(crate) const MAX_BODY: u64 = 4096;
+/// A receiver cannot silence notifications for longer with one response.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-pub(crate) fn check_status(status: StatusCode) -> Result<(), String> {
+/// Why a request was not accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) message: String,
+    /// Whether the receiver has refused the request's content, and so would refuse it again. A wrong token or URL is not
+    /// final, because the owner can correct it.
+    pub(crate) is_final: bool,
+    /// How long the receiver wants no further request.
+    pub(crate) retry_after: Duration,
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self { message, is_final: false, retry_after: Duration::ZERO }
+    }
+}
+
+pub(crate) fn check_status(status: StatusCode, retry_after: Option<Duration>) -> Result<(), Failure> {
     let advice = match status.as_u16() {
         200..=299 => return Ok(()),
         300..=399 => "; redirects are not followed, so use the final URL",
@@ -15,7 +36,11 @@ pub(crate) fn check_status(status: StatusCode) -> Result<(), String> {
         400 | 404 | 405 | 410 | 415 | 422 => "; check the URL and the format",
         _ => "",
     };
-    Err(format!("the receiver answered {status}{advice}"))
+    Err(Failure {
+        message: format!("the receiver answered {status}{advice}"),
+        is_final: matches!(status.as_u16(), 400 | 413 | 422) && retry_after.is_none(),
+        retry_after: retry_after.unwrap_or_default().min(MAX_RETRY_AFTER),
+    })
 }
 
 /// For the body of a response with a status of 2xx.

@@ -2,7 +2,6 @@
 //! may repeat the URL.
 
 use std::error::Error;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use litek8s_daemon::tls::ServerVerifier;
@@ -14,16 +13,14 @@ use tokio::time::{Instant, timeout_at};
 use crate::checks::cut;
 use crate::destination::CA_KEY;
 use crate::format::Request;
-use crate::response;
+use crate::response::{self, Failure};
 
 /// For the whole request, from the DNS query to the end of the response.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 pub(crate) struct Sender {
-    /// Obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
-    remote: Client,
-    loopback: Client,
+    client: Client,
     timeout: Duration,
 }
 
@@ -41,56 +38,37 @@ impl Sender {
         let unusable =
             |error: &dyn Error| format!("cannot be used, because TLS could not be set up: {error}");
         let tls = ServerVerifier::trusting(trusted).client().map_err(|error| unusable(&error))?;
-        let tls = tls.with_no_client_auth();
         // A redirect would turn a POST into a GET, which succeeds without delivering anything.
-        let builder = || {
-            Client::builder()
-                .user_agent(concat!("litek8s/", env!("CARGO_PKG_VERSION")))
-                .redirect(redirect::Policy::none())
-                .pool_max_idle_per_host(0)
-                .tls_backend_preconfigured(tls.clone())
-        };
-        Ok(Self {
-            remote: builder().build().map_err(|error| unusable(&error))?,
-            loopback: builder().no_proxy().build().map_err(|error| unusable(&error))?,
-            timeout: TIMEOUT,
-        })
+        let builder = litek8s_http::builder(tls.with_no_client_auth()).redirect(redirect::Policy::none());
+        let client = builder.pool_max_idle_per_host(0).build().map_err(|error| unusable(&error))?;
+        Ok(Self { client, timeout: TIMEOUT })
     }
 
-    pub(crate) async fn send(&self, request: Request) -> Result<(), String> {
+    pub(crate) async fn send(&self, request: Request) -> Result<(), Failure> {
         let Request { method, url, headers, body } = request;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
-        let client = if is_loopback { &self.loopback } else { &self.remote };
-        let sent = client.request(method, url).headers(headers.into_iter().collect()).body(body).send();
+        let sent = self.client.request(method, url).headers(headers.into_iter().collect()).body(body).send();
         let deadline = Instant::now() + self.timeout;
         let Ok(answer) = timeout_at(deadline, sent).await else {
-            return Err(format!("no response within {} s", self.timeout.as_secs()));
+            return Err(format!("no response within {} s", self.timeout.as_secs()).into());
         };
-        let mut answer = answer.map_err(|error| describe(error, &host))?;
-        response::check_status(answer.status())?;
-        // A body that breaks off is no reason to send an accepted message again.
-        let mut body = Vec::new();
-        while body.len() < response::MAX_BODY
-            && let Ok(Ok(Some(chunk))) = timeout_at(deadline, answer.chunk()).await
-        {
-            body.extend_from_slice(&chunk);
+        let answer = answer.map_err(|error| describe(error, &host))?;
+        response::check_status(answer.status(), litek8s_http::retry_after(&answer))?;
+        match timeout_at(deadline, litek8s_http::read_body(answer, response::MAX_BODY)).await {
+            Ok(Ok(body)) => Ok(response::check_body(&body)?),
+            // A body that is long or breaks off is no reason to send an accepted message again.
+            Ok(Err(_)) | Err(_) => Ok(()),
         }
-        response::check_body(&body)
     }
 }
 
 fn describe(error: reqwest::Error, host: &str) -> String {
-    let error = error.without_url();
-    let mut cause: &dyn Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    let cause = cut(&cause.to_string().replace(host, "HOST"), 200);
+    let is_connect = error.is_connect();
+    let cause = cut(&litek8s_http::root_cause(error).replace(host, "HOST"), 200);
     // OpenSSL marks a self-signed certificate as an authority, which webpki refuses before it looks for an issuer.
     let advice = if cause.contains("UnknownIssuer") || cause.contains("CaUsedAsEndEntity") {
         "; for a self-signed certificate or a private certificate authority, add the key ca.crt to the Secret"
-    } else if error.is_connect() {
+    } else if is_connect {
         "; check the URL's host and port, and that the servers can reach them"
     } else {
         ""
@@ -111,7 +89,7 @@ mod tests {
     }
 
     /// The result of a request that gets this response.
-    async fn answered(scheme: &str, response: &str) -> Result<(), String> {
+    async fn answered(scheme: &str, response: &str) -> Result<(), Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -143,9 +121,25 @@ mod tests {
             (answered("http", "hunter2\r\n\r\n").await, "the request failed"),
             (answered("https", "HTTP/1.1 400 Bad Request\r\n\r\n").await, "the request failed"),
         ] {
-            let error = result.unwrap_err();
+            let error = result.unwrap_err().message;
             assert!(error.contains(expected), "{error}");
             assert!(!error.contains("hunter2") && !error.contains("127.0.0.1"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failure_says_whether_and_when_to_try_again() {
+        for (head, expected) in [
+            ("429 Too Many Requests\r\nretry-after: 90", (false, 90)),
+            ("503 Service Unavailable\r\nretry-after: 18446744073709551615", (false, 3600)),
+            ("401 Unauthorized", (false, 0)),
+            ("404 Not Found", (false, 0)),
+            ("400 Bad Request", (true, 0)),
+            ("413 Content Too Large", (true, 0)),
+            ("413 Content Too Large\r\nretry-after: 5", (false, 5)),
+        ] {
+            let failure = answered("http", &format!("HTTP/1.1 {head}\r\n\r\n")).await.unwrap_err();
+            assert_eq!((failure.is_final, failure.retry_after.as_secs()), expected, "{head}");
         }
     }
 
@@ -154,7 +148,7 @@ mod tests {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let sender = Sender { timeout: Duration::from_secs(1), ..Sender::new(None).unwrap() };
         let result = sender.send(request("http", silent.local_addr().unwrap())).await;
-        assert_eq!(result.unwrap_err(), "no response within 1 s");
+        assert_eq!(result.unwrap_err().message, "no response within 1 s");
     }
 
     #[test]

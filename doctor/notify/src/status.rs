@@ -147,7 +147,7 @@ pub(crate) struct Delivery {
     /// How many messages it has accepted, without tests and heartbeats.
     #[serde(default)]
     pub(crate) delivered: u64,
-    /// How many it has missed because the queue was full.
+    /// How many it has missed, because the queue was full or it refused their content.
     #[serde(default)]
     pub(crate) dropped: u64,
     /// When it last accepted any request.

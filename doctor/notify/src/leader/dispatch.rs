@@ -12,6 +12,7 @@ use crate::destination::{CA_KEY, Destination, SecretData, url_key};
 use crate::format;
 use crate::object::{self, Format, HEARTBEAT, Receiver, SECRET_NAMESPACE, Spec};
 use crate::outbox::Payload;
+use crate::response::Failure;
 use crate::sender::Sender;
 use crate::status::{Delivery, Status, Test};
 
@@ -21,8 +22,8 @@ const ALERT_REFRESH: Duration = Duration::from_secs(60);
 /// The wait when no request is due. Any other event ends it earlier.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// The receiver's name, what it was sent, and the error if it has not accepted that.
-pub(super) type Finished = (String, Payload, Option<String>);
+/// The receiver's name, what it was sent, and the failure if it has not accepted that.
+pub(super) type Finished = (String, Payload, Option<Failure>);
 
 #[derive(Default)]
 pub(super) struct Dispatcher {
@@ -40,6 +41,8 @@ struct Lane {
     retry: Retry,
     /// If the last request failed: when, and the delay before the next.
     failed: Option<(Instant, Duration)>,
+    /// The end of the wait that it has asked for with `Retry-After`.
+    not_before: Option<Instant>,
     /// When it last accepted a request.
     accepted: Option<Instant>,
 }
@@ -76,8 +79,7 @@ impl Dispatcher {
             // A corrected URL or token is tried at once.
             if known.is_none_or(|lane| lane.destination != destination) {
                 let is_busy = known.is_some_and(|lane| lane.is_busy);
-                let lane = Lane { destination, is_busy, retry: RETRY, failed: None, accepted: None };
-                self.lanes.insert(receiver.name.clone(), lane);
+                self.lanes.insert(receiver.name.clone(), Lane { is_busy, ..Lane::new(destination) });
             }
         }
         Ok(receivers)
@@ -117,14 +119,15 @@ impl Dispatcher {
             let (name, before) = (delivery.name.clone(), delivery.error.clone());
             lane.is_busy = true;
             self.requests.spawn(async move {
-                let error = match (request, sender) {
+                let failure = match (request, sender) {
                     (Ok(request), Some(sender)) => sender.send(request).await.err(),
-                    (request, _) => Some(request.err().unwrap_or_default()),
+                    (request, _) => Some(request.err().unwrap_or_default().into()),
                 };
-                if let Some(error) = error.as_ref().filter(|_| error != before) {
+                let error = failure.as_ref().map(|failure| &failure.message);
+                if let Some(error) = error.filter(|_| error != before.as_ref()) {
                     tracing::warn!(receiver = name, error, "failed to deliver a notification");
                 }
-                (name, payload, error)
+                (name, payload, failure)
             });
         }
         wait
@@ -135,18 +138,28 @@ impl Dispatcher {
         let Some(finished) = self.requests.join_next().await else { return std::future::pending().await };
         let finished = finished?;
         if let Some(lane) = self.lanes.get_mut(&finished.0) {
-            lane.is_busy = false;
-            if finished.2.is_some() {
-                lane.failed = Some((Instant::now(), lane.retry.next_delay()));
-            } else {
-                (lane.retry, lane.failed, lane.accepted) = (RETRY, None, Some(Instant::now()));
-            }
+            lane.record(&finished.1, finished.2.as_ref(), Instant::now());
         }
         Ok(finished)
     }
 }
 
 impl Lane {
+    fn new(destination: Result<Destination, String>) -> Self {
+        Self { destination, is_busy: false, retry: RETRY, failed: None, not_before: None, accepted: None }
+    }
+
+    fn record(&mut self, payload: &Payload, failure: Option<&Failure>, now: Instant) {
+        self.is_busy = false;
+        self.not_before = failure.map(|failure| now + failure.retry_after);
+        match failure {
+            None => (self.retry, self.failed, self.accepted) = (RETRY, None, Some(now)),
+            // That message is dropped, and the next one need not wait.
+            Some(failure) if failure.is_final && matches!(payload, Payload::Message(_)) => self.failed = None,
+            Some(_) => self.failed = Some((now, self.retry.next_delay())),
+        }
+    }
+
     /// What to send next, and when; without a time, at once.
     fn next(
         &self,
@@ -161,7 +174,7 @@ impl Lane {
         if let Some(message) = status.waiting(delivery).next() {
             return Some((
                 Payload::Message(message.clone()),
-                self.failed.map(|(failed, delay)| failed + delay),
+                self.failed.map(|(failed, delay)| failed + delay).max(self.not_before),
             ));
         }
         let period = if delivery.format == Format::Heartbeat && is_healthy {
@@ -173,6 +186,35 @@ impl Lane {
         };
         // A long backoff must not look like a dead cluster after the receiver is back.
         let retry_at = self.failed.map(|(failed, delay)| failed + delay.min(period));
-        Some((Payload::Refresh, retry_at.or(self.accepted.map(|accepted| accepted + period))))
+        let due = retry_at.or(self.accepted.map(|accepted| accepted + period));
+        Some((Payload::Refresh, due.max(self.not_before)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_receiver_gets_the_wait_that_it_asks_for_and_none_after_a_dropped_message() {
+        let status: Status = from_value(json!({
+            "queue": [{"id": 1, "time": "2026-01-01T00:00:00Z", "changes": []}],
+            "receivers": [{"name": "phone", "format": "ntfy"}, {"name": HEARTBEAT, "format": Format::Heartbeat}],
+        }))
+        .unwrap();
+        let (spec, now): (Spec, _) = (from_value(json!({})).unwrap(), Instant::now());
+        let wait = |receiver: usize, is_final, seconds| {
+            let (mut lane, delivery) = (Lane::new(Err(String::new())), &status.receivers[receiver]);
+            let failure =
+                Failure { message: String::new(), is_final, retry_after: Duration::from_secs(seconds) };
+            let (payload, _) = lane.next(delivery, &spec, &status, true).unwrap();
+            lane.record(&payload, Some(&failure), now);
+            lane.next(delivery, &spec, &status, true).unwrap().1.unwrap() - now
+        };
+        assert_eq!([wait(0, false, 900), wait(1, false, 900)], [Duration::from_secs(900); 2]);
+        assert_eq!(wait(0, true, 0), Duration::ZERO);
+        assert!(!wait(0, false, 0).is_zero() && !wait(1, true, 0).is_zero());
     }
 }

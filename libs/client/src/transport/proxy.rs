@@ -1,12 +1,11 @@
 //! Chooses the proxy as kubectl does: the kubeconfig's `proxy-url`, or else `HTTPS_PROXY`, unless the server is on this
 //! machine or in `NO_PROXY`.
 
-use std::net::IpAddr;
-
 use anyhow::{Context, ensure};
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use kube::config::Kubeconfig;
+use litek8s_http::Proxies;
 
 /// The `proxy-url` of the current context's cluster.
 pub(super) fn declared(file: &Kubeconfig) -> Option<String> {
@@ -27,26 +26,10 @@ pub(super) fn select(
     if let Some(url) = declared {
         return url.parse().map(Some).context("the kubeconfig's proxy-url is not a valid URL");
     }
-    let read = |name: &str| {
-        [name.to_owned(), name.to_lowercase()]
-            .iter()
-            .find_map(|name| variable(name).filter(|set| !set.is_empty()))
-    };
-    let Some(url) = read("HTTPS_PROXY") else { return Ok(None) };
-    let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    let exempt = read("NO_PROXY").unwrap_or_default();
-    // An entry may name a port. The matcher knows none, so it gets the entries for the server's port without it.
-    let port = format!(":{}", server.port_u16().unwrap_or(443));
-    let entries = exempt.split(',').map(str::trim).map(|entry| entry.strip_suffix(&port).unwrap_or(entry));
-    let entries = entries.map(|entry| entry.strip_prefix("*.").unwrap_or(entry));
-    let entries: Vec<&str> = entries.map(|entry| entry.trim_matches(['[', ']'])).collect();
-    // Only whether the server is exempt is asked, so any proxy will do.
-    let matcher = Matcher::builder().https("http://proxy").no(entries.join(",")).build_lossy();
-    if is_local || entries.contains(&"*") || matcher.intercept(server).is_none() {
-        return Ok(None);
-    }
-    url.parse().map(Some).context("HTTPS_PROXY is not a valid URL")
+    let proxies = Proxies::read(variable);
+    let host = server.host().filter(|_| server.scheme_str() == Some("https"));
+    let url = host.and_then(|host| proxies.select("https", host, server.port_u16()));
+    url.map(str::parse).transpose().context("HTTPS_PROXY is not a valid URL")
 }
 
 /// The environment's proxy for `server`, unless it is unusable.

@@ -4,7 +4,6 @@ mod unknown_keys;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use reqwest::Url;
@@ -71,8 +70,7 @@ pub(super) struct Endpoint {
 }
 
 pub(super) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    url.host_str().is_some_and(litek8s_http::is_loopback)
 }
 
 impl Endpoint {

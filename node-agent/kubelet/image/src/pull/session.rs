@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use flate2::bufread::MultiGzDecoder;
 use litek8s_daemon::backoff::Exponential;
-use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_ENCODING, HeaderValue, RANGE, RETRY_AFTER};
+use litek8s_http::BodyError;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_ENCODING, HeaderValue, RANGE};
 use reqwest::{Method, Request, Response, StatusCode, Url};
 use serde::Deserialize;
 
@@ -166,9 +167,7 @@ impl Session {
         let backoff = Exponential::new(self.retry_delay, Duration::MAX);
         for retry in 0..MAX_RETRIES {
             let response = self.transport.send(request, integrity).await?;
-            let wanted =
-                response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-            let delay = wanted.map_or(backoff.delay(retry), Duration::from_secs);
+            let delay = litek8s_http::retry_after(&response).unwrap_or_else(|| backoff.delay(retry));
             if !matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504) || delay > MAX_RETRY_AFTER {
                 return Ok(response);
             }
@@ -180,21 +179,15 @@ impl Session {
 }
 
 /// A manifest, a configuration or a token. A store of static files may send it in gzip, unasked.
-pub(super) async fn read_body(mut response: Response, limit: u64) -> Result<Vec<u8>, Failure> {
-    let too_large = || Failure::Protocol(format!("the answer is larger than the limit of {limit} bytes"));
+pub(super) async fn read_body(response: Response, limit: u64) -> Result<Vec<u8>, Failure> {
+    let too_large = || Failure::Protocol(BodyError::TooLarge(limit).to_string());
     let is_gzip = response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip");
-    let read = async {
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(network)? {
-            if (body.len() + chunk.len()) as u64 > limit {
-                return Err(too_large());
-            }
-            body.extend_from_slice(&chunk);
-        }
-        Ok(body)
-    };
     let timed_out = |_| Failure::Network(format!("the answer took more than {BODY_TIMEOUT:?}"));
-    let body = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(timed_out)??;
+    let read = tokio::time::timeout(BODY_TIMEOUT, litek8s_http::read_body(response, limit));
+    let body = read.await.map_err(timed_out)?.map_err(|error| match error {
+        BodyError::TooLarge(_) => too_large(),
+        BodyError::Network(error) => network(error),
+    })?;
     if !is_gzip {
         return Ok(body);
     }

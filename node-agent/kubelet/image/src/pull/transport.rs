@@ -1,6 +1,5 @@
 //! HTTP for one endpoint: which client a URL gets, and which redirects are followed with what.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use super::registries::{Endpoint, Tls, is_loopback};
 use super::{Failure, RegistryOptions, tls};
 use crate::error::excerpt;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_REDIRECTS: usize = 10;
 
 /// What shows that an answer is genuine.
@@ -26,9 +24,8 @@ pub(super) enum Integrity {
 /// Clients with the endpoint's TLS settings.
 #[derive(Clone)]
 pub(super) struct Transport {
-    /// It obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
     remote: Client,
-    /// For an endpoint on loopback. Its exemptions from proxy and verification do not extend to the hosts that it names.
+    /// For an endpoint on loopback. Its exemption from verification does not extend to the hosts that it names.
     loopback: Option<Client>,
 }
 
@@ -44,20 +41,14 @@ impl Transport {
         let client = |for_loopback: bool| -> Result<Client, String> {
             let insecure_skip_verify =
                 endpoint.tls.insecure_skip_verify || (for_loopback && endpoint.is_tls_optional);
-            let builder = Client::builder()
-                .user_agent(concat!("litek8s/", env!("CARGO_PKG_VERSION")))
+            litek8s_http::builder(tls::config(&Tls { insecure_skip_verify, ..endpoint.tls.clone() })?)
                 .redirect(redirect::Policy::none())
-                .connect_timeout(CONNECT_TIMEOUT)
                 .read_timeout(stall_timeout)
                 // nginx sends a header in as many lines as its configuration has for it.
                 .http1_allow_obsolete_multiline_headers_in_responses(true)
                 .http1_allow_spaces_after_header_name_in_responses(true)
-                .tls_backend_preconfigured(tls::config(&Tls {
-                    insecure_skip_verify,
-                    ..endpoint.tls.clone()
-                })?);
-            let builder = if for_loopback { builder.no_proxy() } else { builder };
-            builder.build().map_err(|error| network(error).to_string())
+                .build()
+                .map_err(|error| network(error).to_string())
         };
         Ok(Self {
             remote: client(false)?,
@@ -108,12 +99,10 @@ pub(super) fn is_same_server(from: &Url, to: &Url) -> bool {
 /// Describes a failed connection by its deepest cause, and without the URL, which may be a signed one.
 pub(super) fn network(error: reqwest::Error) -> Failure {
     let host = error.url().and_then(|url| url.host_str()).unwrap_or("the registry").to_owned();
-    let error = error.without_url();
     if error.is_timeout() {
         return Failure::Network(format!("timed out waiting for {host}"));
     }
-    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-    let cause = causes.last().map(excerpt).unwrap_or_default();
+    let cause = excerpt(litek8s_http::root_cause(error));
     let hint = if cause.contains("InvalidContentType") {
         ": if it speaks plain HTTP, list it with http:// in registries.yaml"
     } else if cause.contains("UnknownIssuer") || cause.contains("CaUsedAsEndEntity") {
