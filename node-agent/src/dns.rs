@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::component::{Component, Context};
-use crate::pods::BRIDGE;
 use crate::{Options, RuntimeOption};
 
 /// See [`Dns::forwards`].
@@ -64,7 +63,6 @@ impl NodeDns {
             state_dir: state_dir.clone(),
             client: context.client.clone(),
             metrics: context.metrics.clone(),
-            bridge: BRIDGE,
             inherited: fd_store::fetch(state_dir),
         })
         .reachability(context.reachability.clone())

@@ -1,9 +1,9 @@
-//! The pod network of a node. Each pod gets a veth pair to the node's bridge, and an address from each of the node's
+//! The pod network of a node. Each pod gets a veth pair with its own route, and an address from each of the node's
 //! pod networks.
 //!
 //! ```text
 //! container runtime ─► litek8s-cni (plugin) ── socket ──► service ─► book: who has which address
-//!                      CNI by environment and JSON                 └► cables: bridge, veth pairs, addresses
+//!                      CNI by environment and JSON                 └► cables: veth pairs, addresses, routes
 //! ```
 //! The plugin process runs for one request. The service handles one request at a time, so a pod's network is either
 //! complete or absent. The book is a file, so a pod keeps its addresses over a boot. Network policy is told of every
@@ -15,6 +15,7 @@
 mod book;
 mod cables;
 mod component;
+mod flow_share;
 mod host_ports;
 mod networks;
 mod plugin;
@@ -29,7 +30,7 @@ pub use plugin::{PLUGIN, plugin};
 pub(crate) use reserved_ports::ReservedPorts;
 pub(crate) use service::{KubeletNetwork, is_saved_by_earlier_release, saved_networks};
 
-/// The bridge of a node's pods.
-pub(crate) const BRIDGE: &str = "litek8s0";
+/// The bridge that has the pods' gateway addresses.
+const BRIDGE: &str = "litek8s0";
 /// The socket in the agent's state directory.
 const SOCKET: &str = "cni.sock";

@@ -142,16 +142,19 @@ fn coredns_custom_is_followed_while_it_exists(cluster: &Cluster) -> Result<()> {
 
 fn other_machines_have_no_way_to_it(cluster: &Cluster) -> Result<()> {
     ensure!(!on_node(cluster, "ip address")?.contains(DNS), "it is an address of the node");
-    // The same lookup decides whether a packet is delivered and whether an ARP request is answered.
-    let lookup = format!("ip route get {DNS} from 192.0.2.254 iif eth0 2>&1; true");
-    let route = on_node(cluster, &lookup)?;
-    ensure!(
-        !route.contains("litek8s-dns") && !route.starts_with("local") && !route.contains("device"),
-        "{route}"
-    );
+    cluster.run(&Member::Outside, &["ip", "route", "add", DNS, "via", "192.0.2.1"])?;
+    // The table of the link decides before any other that would drop the query.
+    on_node(cluster, "nft delete table inet litek8s-dns")?;
+    eventually("a neighbour's query to be dropped", || {
+        let answer = cluster.run(&Member::Outside, &["sh", "-c", &format!("{DIG} +time=1 {POD}")]);
+        let table = on_node(cluster, "nft list table inet litek8s-dns")?;
+        ensure!(answer.is_err() && !table.contains("packets 0 "), "{answer:?}\n{table}");
+        Ok(())
+    })?;
+    cluster.run(&Member::Outside, &["ip", "route", "del", DNS])?;
 
-    on_node(cluster, "ip rule del priority 53 iif lo")?;
-    eventually("the rule to be repaired", || on_node(cluster, "ip rule | grep 'iif lo lookup 5353'"))
+    on_node(cluster, "ip rule del priority 53")?;
+    eventually("the rule to be repaired", || on_node(cluster, "ip rule | grep 'from all lookup 5353'"))
         .map(drop)
 }
 

@@ -97,7 +97,7 @@ async fn packets_for_an_ended_pod_reach_neither_other_pods_nor_the_router() -> R
     let neighbour = || cluster.run(&NODE, &["ip", "neighbour", "show", &address]);
     ensure!(neighbour()?.contains("lladdr"));
     web.stop()?;
-    ensure!(!neighbour()?.contains("lladdr"), "the bridge floods the pod's packets");
+    ensure!(!neighbour()?.contains("lladdr"), "the node still sends to the pod");
 
     let is_routed_to_bridge = || {
         let route = cluster.run(&NODE, &["ip", "route", "get", &address])?;
@@ -137,7 +137,7 @@ async fn running_pods_stay_guarded_while_the_cni_socket_is_blocked() -> Result<(
         ensure!(table.contains(&web.address.to_string()), "{table}");
         Ok(())
     };
-    has_address("bridge")?;
+    has_address("netdev")?;
 
     cluster.lab.kill(Role::Agent, &NODE)?;
     let socket = cluster.lab.state_dir(&NODE).join("cni.sock");
@@ -148,7 +148,7 @@ async fn running_pods_stay_guarded_while_the_cni_socket_is_blocked() -> Result<(
         "metadata": {"name": "deny"}, "spec": {"podSelector": {}}});
     cluster.kubectl.apply(&policy.to_string())?;
     eventually("the new policy in the kernel", || has_address("inet"))?;
-    has_address("bridge").context("the pod can forge its source address")?;
+    has_address("netdev").context("the pod can forge its source address")?;
 
     std::fs::remove_dir(&socket)?;
     eventually("the socket", || Ok(UnixStream::connect(&socket)?))?;

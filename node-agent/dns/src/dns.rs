@@ -36,8 +36,6 @@ pub struct Config {
     pub client: Client,
     /// The agent's metrics.
     pub metrics: litek8s_daemon::metrics::Metrics,
-    /// The link by which the queries of pods arrive.
-    pub bridge: &'static str,
     /// The [`Dns::descriptors`] of the previous agent, if another process has kept them open.
     pub inherited: Vec<OwnedFd>,
 }
@@ -137,7 +135,7 @@ impl Dns {
     async fn work(self, shutdown: CancellationToken) -> anyhow::Result<()> {
         let _ends_the_thread = shutdown.clone().drop_guard();
         let Self {
-            config: Config { options, state_dir, client, metrics, bridge, .. },
+            config: Config { options, state_dir, client, metrics, .. },
             sockets,
             name_servers,
             view,
@@ -169,7 +167,7 @@ impl Dns {
                 let resolver = Resolver::new(zone, changes.clone(), forwarder, metrics.clone())
                     .clients(clients)
                     .observer(observer);
-                let link = DnsLink::open(&Netns::current()?, namespace, bridge)?;
+                let link = DnsLink::open(&Netns::current()?, namespace)?;
                 let (file, view) = (checkpoint.clone(), changes.clone());
                 client.diagnostics().register(move || checkpoint::diagnose(&file, &view.borrow()));
                 (Role::Answers(Box::new(link)), Some(spawn_server(udp, tcp, resolver, shutdown.clone())?))

@@ -12,8 +12,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use litek8s_client::{Backoff, Client, Condition, NodeStatusPart};
-use litek8s_kernel::{DnsLink, HostNetwork, Monitor, Netns, Notice};
+use litek8s_kernel::{DnsLink, HostNetwork, Monitor, Netns, Notice, TableWatch};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -95,6 +96,7 @@ pub(crate) async fn keep(
     name_servers: &watch::Sender<Option<Vec<IpAddr>>>,
 ) {
     let (mut backoff, mut reported, mut monitor) = (BACKOFF, None, None);
+    let mut filter = if let Role::Answers(link) = &role { Some(link.watch()) } else { None };
     loop {
         let wanted = Wanted::of(&view.borrow_and_update());
         let mut failure = None;
@@ -123,6 +125,7 @@ pub(crate) async fn keep(
         tokio::select! {
             true = async { view.wait_for(|view| Wanted::of(view) != wanted).await.is_ok() } => {}
             () = disturbed(&mut monitor), if failure.is_none() => {}
+            Some(()) = OptionFuture::from(filter.as_mut().map(TableWatch::changed)) => {}
             () = sleep(retry) => {}
         }
     }

@@ -16,13 +16,18 @@ use anyhow::{Context, ensure};
 use litek8s_daemon::files;
 
 use crate::host::Host;
-use crate::rules::{Access, INTERFACES, Port};
+use crate::rules::{Access, Port};
 pub use zones::Opening;
 use zones::{Listing, opening};
 
 const ZONES: &str = "/etc/firewalld/zones";
 const FILE: &str = "litek8s.xml";
 const PROGRAM: &str = "firewall-cmd";
+/// Every link of the cluster, including those of pods with their own route.
+const ALL_LINKS: &str = "litek8s+";
+/// The pods' bridge, the mesh, the link to the node's DNS server, and the tunnels for the clients of Services and of
+/// gateways. The owner may put each into a zone.
+const LINKS: [&str; 5] = ["litek8s0", "litek8s-wg", "litek8s-dns", "litek8s-vx", "litek8s-gw"];
 /// What 0.4.0 put into the zone with `--strict-firewall`.
 const OBSOLETE_RULE: &str = "rule priority=\"32767\" reject";
 
@@ -30,7 +35,7 @@ const OBSOLETE_RULE: &str = "rule priority=\"32767\" reject";
 /// connections. The caller has to reject the rest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneFilter {
-    /// Our interfaces, without those that the owner has put into another zone.
+    /// Our interfaces, without those that the owner has put into another zone. A final `+` stands for any text.
     pub interfaces: Vec<&'static str>,
     /// What is allowed.
     pub openings: Vec<Opening>,
@@ -157,13 +162,41 @@ pub(crate) fn check(host: &dyn Host, ports: &[Port]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Our interfaces, but for those that the administrator has put into a zone. Each can be in only one.
+/// Whether the owner's zones name single links of the cluster, as the manual of 0.4.0 advised. The link of a pod with its
+/// own route would then be in the default zone, so pods have to be on the bridge.
+pub fn needs_bridge(host: &dyn Host) -> bool {
+    lacks_pod_links(&assigned_links(&owners_zones(host)))
+}
+
+/// Our interfaces, but for those that the owner has put into a zone. Each can be in only one.
 fn unassigned_interfaces(host: &dyn Host) -> Vec<&'static str> {
+    unassigned(&assigned_links(&owners_zones(host)))
+}
+
+/// The text of all zone files but ours.
+fn owners_zones(host: &dyn Host) -> String {
     let paths = fs::read_dir(host.file(ZONES)).into_iter().flatten().flatten().map(|entry| entry.path());
     let others =
         paths.filter(|path| !path.ends_with(FILE) && path.extension().is_some_and(|ending| ending == "xml"));
-    let text: String = others.filter_map(|path| fs::read_to_string(path).ok()).collect();
-    INTERFACES.into_iter().filter(|name| !text.split(['"', '\'']).any(|quoted| quoted == *name)).collect()
+    others.filter_map(|path| fs::read_to_string(path).ok()).collect()
+}
+
+fn assigned_links(zones: &str) -> Vec<&'static str> {
+    let is_named = |name: &&str| zones.split(['"', '\'']).any(|quoted| quoted == *name);
+    LINKS.into_iter().chain([ALL_LINKS]).filter(is_named).collect()
+}
+
+fn lacks_pod_links(assigned: &[&str]) -> bool {
+    !assigned.is_empty() && !assigned.contains(&ALL_LINKS)
+}
+
+/// firewalld does not define which zone gets a link that two zones match, so the wildcard overlaps nothing of the owner's.
+fn unassigned(assigned: &[&str]) -> Vec<&'static str> {
+    if assigned.contains(&ALL_LINKS) {
+        return Vec::new();
+    }
+    let single = LINKS.into_iter().filter(|name| !assigned.contains(name));
+    single.chain(assigned.is_empty().then_some(ALL_LINKS)).collect()
 }
 
 #[cfg(test)]
@@ -209,6 +242,24 @@ mod tests {
             format!("{}: {ports}", source.as_deref().unwrap_or("all"))
         };
         openings.into_iter().map(text).collect()
+    }
+
+    #[test]
+    fn pods_stay_on_the_bridge_if_the_owners_zones_name_single_links() {
+        for (assigned, ours, pods_need_bridge) in [
+            (
+                &[][..],
+                &["litek8s0", "litek8s-wg", "litek8s-dns", "litek8s-vx", "litek8s-gw", "litek8s+"][..],
+                false,
+            ),
+            (&["litek8s-wg", "litek8s-vx", "litek8s-gw"], &["litek8s0", "litek8s-dns"], true),
+            (&LINKS, &[], true),
+            (&["litek8s0", "litek8s+"], &[], false),
+        ] {
+            let zones = assigned.iter().map(|name| ["<interface name=\"", name, "\"/>"].concat());
+            let links = assigned_links(&zones.collect::<String>());
+            assert_eq!((unassigned(&links).as_slice(), lacks_pod_links(&links)), (ours, pods_need_bridge));
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ mod rules;
 mod ssh;
 mod survey;
 
-pub use firewalld::{Opening, ZoneFilter};
+pub use firewalld::{Opening, ZoneFilter, needs_bridge};
 pub use host::{Host, ThisHost};
 pub use iptables::has_legacy_filter;
 pub use manual::manual_fix;

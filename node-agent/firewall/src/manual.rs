@@ -31,7 +31,7 @@ pub fn manual_fix(cluster_ports: &BTreeSet<Port>) -> String {
     let ports = Vec::from_iter(cluster_ports.iter().map(Port::to_string)).join(",");
     let firewalld = format!(
         "firewall-cmd --permanent --new-zone=pods; for option in --set-target=ACCEPT \
-         --add-interface=litek8s{{0,-wg,-dns,-vx,-gw}} --add-protocol={{icmp,ipv6-icmp}} --add-port={{{ports}}} \
+         --add-interface=litek8s+ --add-protocol={{icmp,ipv6-icmp}} --add-port={{{ports}}} \
          --add-rich-rule='rule priority=32767 reject'; do firewall-cmd --permanent --zone=pods \"$option\"; done; \
          firewall-cmd --reload"
     );

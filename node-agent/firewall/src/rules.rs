@@ -19,11 +19,7 @@ const LANE_TUNNEL: u32 = 0x400;
 /// a network namespace of its own.
 pub const FIXED_PORTS: [&str; 6] = ["10253/udp", "10253/tcp", "6443/tcp", "6444/tcp", "8474/udp", "8475/udp"];
 
-const BRIDGE: &str = "litek8s0";
 const MESH: &str = "litek8s-wg";
-/// The pods' bridge, the mesh, the link to the node's DNS server, and the tunnels for the clients of Services and of
-/// gateways.
-pub(crate) const INTERFACES: [&str; 5] = [BRIDGE, MESH, "litek8s-dns", "litek8s-vx", "litek8s-gw"];
 
 /// ICMP and ICMPv6, which the mesh, probes and neighbour discovery need.
 pub(crate) const ICMP: [u8; 2] = [1, 58];
@@ -81,9 +77,10 @@ pub(crate) enum Hook {
 /// A kind of packet that is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Accept {
-    From(&'static str),
-    To(&'static str),
-    RepliesTo(&'static str),
+    /// These three are about all links of the cluster: those of pods, the mesh, the tunnels and the DNS server.
+    From,
+    To,
+    RepliesTo,
     Services,
     HostPorts,
     TrustedLan,
@@ -131,16 +128,10 @@ impl Hook {
                     .chain(access.open_ports.iter().copied().map(Accept::Port))
                     .collect()
             }
-            Self::Forward => INTERFACES
-                .into_iter()
-                .map(Accept::From)
-                .chain([Accept::Services])
-                .chain(INTERFACES.map(Accept::RepliesTo))
-                .chain([Accept::HostPorts, Accept::TrustedLan])
-                .collect(),
-            Self::Output => {
-                INTERFACES.into_iter().map(Accept::To).chain([Accept::Services, Accept::LanTunnels]).collect()
+            Self::Forward => {
+                vec![Accept::From, Accept::Services, Accept::RepliesTo, Accept::HostPorts, Accept::TrustedLan]
             }
+            Self::Output => vec![Accept::To, Accept::Services, Accept::LanTunnels],
         }
     }
 }
@@ -149,11 +140,11 @@ impl Accept {
     /// Identifies the rule, which each version of the programs may list differently. A changed rule needs a new one.
     pub(crate) fn comment(self) -> String {
         match self {
-            Self::From(interface) => format!("from {interface}"),
-            Self::To(interface) => format!("to {interface}"),
-            Self::RepliesTo(interface) => format!("replies to {interface}"),
+            Self::From => "from the cluster".to_owned(),
+            Self::To => "to the cluster".to_owned(),
+            Self::RepliesTo => "replies to the cluster".to_owned(),
             Self::Services => "translated by a Service".to_owned(),
-            Self::HostPorts => "host ports of pods".to_owned(),
+            Self::HostPorts => "host ports in the cluster".to_owned(),
             Self::TrustedLan => "pods on a trusted LAN".to_owned(),
             Self::LanTunnels => "tunnels on a trusted LAN".to_owned(),
             Self::Port(port) => format!("requested port {port}"),
@@ -166,17 +157,15 @@ impl Accept {
 
     pub(crate) fn iptables(self) -> String {
         let matches = match self {
-            Self::From(interface) => format!("-i {interface}"),
-            Self::To(interface) => format!("-o {interface}"),
-            Self::RepliesTo(interface) => {
-                format!("-o {interface} -m conntrack --ctstate RELATED,ESTABLISHED")
-            }
+            Self::From => "-i litek8s+".to_owned(),
+            Self::To => "-o litek8s+".to_owned(),
+            Self::RepliesTo => "-o litek8s+ -m conntrack --ctstate RELATED,ESTABLISHED".to_owned(),
             Self::Services => format!("-m connmark --mark {TRANSLATED:#x}/{TRANSLATED:#x}"),
             Self::TrustedLan => format!("-m connmark --mark {ROUTED:#x}/{ROUTED:#x}"),
             Self::LanTunnels => {
                 format!("-p udp --dport 8474:8475 -m mark --mark {LANE_TUNNEL:#x}/{LANE_TUNNEL:#x}")
             }
-            Self::HostPorts => format!("-o {BRIDGE} -m conntrack --ctstate DNAT"),
+            Self::HostPorts => "-o litek8s+ -m conntrack --ctstate DNAT".to_owned(),
             Self::Port(Port { number, protocol }) => format!("-p {protocol} --dport {number}"),
             Self::ClusterReplies => "-i litek8s+ -m conntrack --ctstate RELATED,ESTABLISHED".to_owned(),
             Self::ClusterProtocol(number) => format!("-i litek8s+ -p {number}"),
@@ -190,15 +179,15 @@ impl Accept {
 
     pub(crate) fn nft(self) -> String {
         let matches = match self {
-            Self::From(interface) => format!("iifname {interface:?}"),
-            Self::To(interface) => format!("oifname {interface:?}"),
-            Self::RepliesTo(interface) => format!("oifname {interface:?} ct state established,related"),
+            Self::From => "iifname \"litek8s*\"".to_owned(),
+            Self::To => "oifname \"litek8s*\"".to_owned(),
+            Self::RepliesTo => "oifname \"litek8s*\" ct state established,related".to_owned(),
             Self::Services => format!("ct mark & {TRANSLATED:#x} == {TRANSLATED:#x}"),
             Self::TrustedLan => format!("ct mark & {ROUTED:#x} == {ROUTED:#x}"),
             Self::LanTunnels => {
                 format!("udp dport 8474-8475 meta mark & {LANE_TUNNEL:#x} == {LANE_TUNNEL:#x}")
             }
-            Self::HostPorts => format!("oifname {BRIDGE:?} ct status dnat"),
+            Self::HostPorts => "oifname \"litek8s*\" ct status dnat".to_owned(),
             Self::Port(Port { number, protocol }) => format!("{protocol} dport {number}"),
             Self::ClusterReplies => "iifname \"litek8s*\" ct state established,related".to_owned(),
             Self::ClusterProtocol(number) => format!("iifname \"litek8s*\" meta l4proto {number}"),

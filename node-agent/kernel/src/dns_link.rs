@@ -1,16 +1,20 @@
 //! The way from a node's pods, and from the node itself, to the network namespace that has the DNS sockets.
 //!
 //! ```text
-//! 53: from all iif litek8s0 lookup 5353        table 5353:
-//! 53: from all iif lo lookup 5353              10.43.0.10 dev litek8s-dns ── veth ── eth0 10.43.0.10/32
+//! 53: from all lookup 5353        table 5353: 10.43.0.10 dev litek8s-dns ── veth ── eth0 10.43.0.10/32
 //! ```
 //!
 //! The address is not one of the node's, so the node answers no ARP request for it and never uses it as a source.
-//! Packets that arrive on any other link have no route to it, except those of the mesh on a relay with MeshPeers.
+//! A routing rule cannot name the links of all pods, so an nftables table drops the queries that arrive on other links than
+//! the cluster's.
 
 use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use litek8s_nft::{Chain, CtState, Hook, Match, Rule, Statement, Table, Test, Verdict};
+use litek8s_plan::mesh::LINK_PREFIX;
+use litek8s_plan::pods::FIRST_NAT_PRIORITY;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use rtnetlink::packet_route::link::{InfoData, InfoVeth, LinkFlags, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
@@ -18,11 +22,11 @@ use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth};
 
-use crate::links::{allow_forwarding, delete_link};
+use crate::links::{allow_forwarding, delete_link, link_named};
 use crate::rtnl::Rtnl;
-use crate::{KernelError, Link, Links, Netns};
+use crate::{KernelError, Link, Links, Netns, TableWatch, TableWriter};
 
-/// The node's end of the veth pair.
+/// The node's end of the veth pair, and the name of the nftables table.
 pub const DNS_DEVICE: &str = "litek8s-dns";
 const PEER: &str = "eth0";
 /// Of both ends. A link without ARP sends to its own hardware address, so neither end has to find the other.
@@ -34,24 +38,34 @@ const TABLE: u32 = 5353;
 const PRIORITY: u32 = 53;
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 
-/// The veth pair, its addresses, routes and rules.
+/// The veth pair, its addresses, routes, rules and filter.
 #[derive(Debug)]
 pub struct DnsLink {
     rtnl: Rtnl,
     node: Links,
     namespace: Netns,
     inside: Links,
-    bridge: &'static str,
+    filter: Mutex<TableWriter>,
 }
 
 impl DnsLink {
-    /// For queries from `node` itself and from its `bridge`, which need not exist yet. Changes nothing.
+    /// For queries from `node` itself and from its pods. Changes nothing.
     ///
     /// # Errors
     /// When a namespace cannot be entered.
-    pub fn open(node: &Netns, namespace: Netns, bridge: &'static str) -> Result<Self, KernelError> {
+    pub fn open(node: &Netns, namespace: Netns) -> Result<Self, KernelError> {
         let inside = Links::open(&namespace)?;
-        Ok(Self { rtnl: Rtnl::open(node)?, node: Links::open(node)?, namespace, inside, bridge })
+        let filter = Mutex::new(TableWriter::open(node, DNS_DEVICE)?);
+        Ok(Self { rtnl: Rtnl::open(node)?, node: Links::open(node)?, namespace, inside, filter })
+    }
+
+    /// A way to wait for other programs' changes to the filter, which [`sync`](Self::sync) undoes.
+    pub fn watch(&self) -> TableWatch {
+        self.filter().watch()
+    }
+
+    fn filter(&self) -> MutexGuard<'_, TableWriter> {
+        self.filter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Leads exactly these addresses to the namespace. What is right already is not touched.
@@ -60,6 +74,7 @@ impl DnsLink {
     /// The first change that the kernel refuses. A failure of one address does not affect the other.
     pub async fn sync(&self, addresses: &[IpAddr]) -> Result<(), KernelError> {
         let index = self.sync_pair().await?.index;
+        self.filter().sync(&filter())?;
         let present = self.inside.addresses(PEER).await?;
         let mut result = Ok(());
         for &address in addresses {
@@ -74,17 +89,17 @@ impl DnsLink {
         result
     }
 
-    /// Removes the rules and the veth pair, and with that the routes.
+    /// Removes the rules, the filter and the veth pair, and with that the routes.
     ///
     /// # Errors
     /// When the kernel refuses. What is not there is no error.
     pub async fn remove(node: &Netns) -> Result<(), KernelError> {
         let rtnl = Rtnl::open(node)?;
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            // Each request deletes one rule, whichever link it names.
+            // Each request deletes one rule, also one of 0.4.0, which names a link.
             let delete = || {
                 let what = || format!("rule del priority {PRIORITY} table {TABLE}");
-                rtnl.change(RouteNetlinkMessage::DelRule(rule(family, None)), 0, what)
+                rtnl.change(RouteNetlinkMessage::DelRule(rule(family)), 0, what)
             };
             let end = loop {
                 if let Err(error) = delete().await {
@@ -92,6 +107,10 @@ impl DnsLink {
                 }
             };
             tolerate(Err(end), &[libc::ENOENT, libc::EAFNOSUPPORT, libc::EOPNOTSUPP])?;
+        }
+        // The device goes last, so without it there is no table.
+        if link_named(&rtnl, DNS_DEVICE).await.is_ok() {
+            TableWriter::open(node, DNS_DEVICE)?.remove()?;
         }
         delete_device(&rtnl).await
     }
@@ -130,32 +149,25 @@ impl DnsLink {
         let added =
             self.rtnl.change(RouteNetlinkMessage::NewRoute(route(address, index)), CREATE, what).await;
         tolerate(added, &[libc::EEXIST])?;
-        // To a rule, the node's own packets come from `lo`.
-        for link in [self.bridge, "lo"] {
-            let message = RouteNetlinkMessage::NewRule(rule(family(address), Some(link)));
-            let what = || format!("rule add iif {link} priority {PRIORITY} table {TABLE}");
-            tolerate(self.rtnl.change(message, CREATE, what).await, &[libc::EEXIST])?;
-        }
-        Ok(())
+        let message = RouteNetlinkMessage::NewRule(rule(family(address)));
+        let what = || format!("rule add priority {PRIORITY} table {TABLE}");
+        tolerate(self.rtnl.change(message, CREATE, what).await, &[libc::EEXIST])
     }
 }
 
-/// Adds or deletes the rules for queries that arrive on a further link.
-pub(crate) async fn set_rules(rtnl: &Rtnl, link: &str, is_wanted: bool) -> Result<(), KernelError> {
-    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-        let rule = rule(family, Some(link));
-        let (verb, message, flags, unchanged) = if is_wanted {
-            ("add", RouteNetlinkMessage::NewRule(rule), CREATE, libc::EEXIST)
-        } else {
-            ("del", RouteNetlinkMessage::DelRule(rule), 0, libc::ENOENT)
-        };
-        let what = || format!("rule {verb} iif {link} priority {PRIORITY} table {TABLE}");
-        tolerate(
-            rtnl.change(message, flags, what).await,
-            &[unchanged, libc::EAFNOSUPPORT, libc::EOPNOTSUPP],
-        )?;
-    }
-    Ok(())
+/// The chain is of type `nat`, so only the first packet of a connection passes it.
+fn filter() -> Table {
+    let of_neighbour = [
+        Match::output(DNS_DEVICE),
+        !Match::input_prefix(LINK_PREFIX),
+        !Match::from(Test::LocalSource),
+        // This turns on connection tracking, without which the chain sees no packet.
+        Test::CtState(CtState::NEW).into(),
+    ];
+    let rule = Rule::new(of_neighbour, [Statement::Counter, Verdict::Drop.into()]);
+    let mut table = Table::new(DNS_DEVICE);
+    table.chains.insert("queries".to_owned(), Chain::nat(Hook::Postrouting, FIRST_NAT_PRIORITY, [rule]));
+    table
 }
 
 async fn delete_device(rtnl: &Rtnl) -> Result<(), KernelError> {
@@ -197,7 +209,7 @@ fn route(address: IpAddr, index: u32) -> RouteMessage {
     message
 }
 
-fn rule(family: AddressFamily, link: Option<&str>) -> RuleMessage {
+fn rule(family: AddressFamily) -> RuleMessage {
     let mut message = RuleMessage::default();
     message.header.family = family;
     message.header.action = RuleAction::ToTable;
@@ -206,6 +218,5 @@ fn rule(family: AddressFamily, link: Option<&str>) -> RuleMessage {
         RuleAttribute::Priority(PRIORITY),
         RuleAttribute::Protocol(PROTOCOL),
     ];
-    message.attributes.extend(link.map(|link| RuleAttribute::IifName(link.to_owned())));
     message
 }

@@ -78,7 +78,7 @@ pub use nft::{
     PortGuard, TableWatch, TableWriter, base_chains, register_readable,
 };
 pub use overlay::Overlay;
-pub use pod_links::PodEnd;
+pub use pod_links::{PodEnd, Wiring};
 pub use policy_routing::{
     HostRule, PolicyAction, PolicyRoute, PolicyRouting, PolicyRule, Routing, UdpPorts, Vxlan,
 };

@@ -168,7 +168,7 @@ fn route_notice(message: &Received<'_>) -> Option<Notice> {
     }
 }
 
-/// A socket filter that drops the link messages about pods' ports of the bridge, so that they wake nobody. These come
+/// A socket filter that drops the link messages about pods' links, so that they wake nobody. These come
 /// and go with every pod, and nothing that is observed depends on them.
 ///
 /// The kernel puts `IFLA_IFNAME` (3) first, after the header and `struct ifinfomsg`, of 16 bytes each. A filter loads in

@@ -73,10 +73,28 @@ impl Links {
     /// # Errors
     /// When the link is gone, or the neighbour table is full.
     pub async fn replace_neighbour(&self, link: &Link, ip: IpAddr, mac: [u8; 6]) -> Result<(), KernelError> {
+        self.set_neighbour(link, ip, mac, NeighbourState::Stale).await
+    }
+
+    /// The same with an entry that is `permanent`: it is never resolved, and no packet changes it.
+    ///
+    /// # Errors
+    /// When the link is gone.
+    pub async fn pin_neighbour(&self, link: &Link, ip: IpAddr, mac: [u8; 6]) -> Result<(), KernelError> {
+        self.set_neighbour(link, ip, mac, NeighbourState::Permanent).await
+    }
+
+    async fn set_neighbour(
+        &self,
+        link: &Link,
+        ip: IpAddr,
+        mac: Mac,
+        state: NeighbourState,
+    ) -> Result<(), KernelError> {
         let mut entry = message(ip, link.index, NeighbourFlags::empty());
-        entry.header.state = NeighbourState::Stale;
+        entry.header.state = state;
         entry.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-        let what = || format!("ip neighbour replace {ip} dev {} nud stale", link.name);
+        let what = || format!("ip neighbour replace {ip} dev {}", link.name);
         self.rtnl.change(RouteNetlinkMessage::NewNeighbour(entry), NLM_F_CREATE | NLM_F_REPLACE, what).await
     }
 

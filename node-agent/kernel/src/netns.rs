@@ -111,6 +111,15 @@ impl Netns {
         Ok(namespace)
     }
 
+    /// Another handle of this namespace.
+    ///
+    /// # Errors
+    /// When the process has no file descriptor left.
+    pub fn try_clone(&self) -> Result<Self, KernelError> {
+        let file = self.file.try_clone().map_err(|source| namespace_error(&self.name, "open it", source))?;
+        Ok(Self { name: self.name.clone(), file })
+    }
+
     /// Whether both handles refer to the same namespace.
     ///
     /// # Errors

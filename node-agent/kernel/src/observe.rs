@@ -82,7 +82,7 @@ fn read_interfaces(namespace: &Netns, links: &[Link]) -> Result<BTreeMap<String,
         let all_ignore = number("all", "arp_ignore");
         let all_marked = number("all", "src_valid_mark");
         let all_promote = number("all", "promote_secondaries");
-        // Nothing is planned on a pod's port of the bridge, and each would cost four reads.
+        // Nothing is planned on a pod's link, and each would cost four reads.
         links
             .iter()
             .filter(|link| pod_link_number(&link.name).is_none())

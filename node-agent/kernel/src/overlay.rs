@@ -28,7 +28,7 @@ use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use crate::links::{Link, address_message, allow_forwarding, delete_link, link_at, link_named, switch_on};
 use crate::routing::{ip_of, is_api_vip};
 use crate::rtnl::Rtnl;
-use crate::{Counters, KernelError, Netns, TableWatch, TableWriter, dns_link};
+use crate::{Counters, KernelError, Netns, TableWatch, TableWriter};
 
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(MESH_PROTOCOL);
 
@@ -196,14 +196,6 @@ impl Overlay {
         self.netfilter(move |writer| writer.sync(&wanted).map(drop)).await
     }
 
-    /// Gives packets from the device the route to the node's DNS server, or takes it away.
-    ///
-    /// # Errors
-    /// When the kernel refuses it.
-    pub async fn route_dns(&self, is_wanted: bool) -> Result<(), KernelError> {
-        dns_link::set_rules(&self.rtnl, DEVICE, is_wanted).await
-    }
-
     /// A watch for other programs' changes to the filter.
     pub fn watch_filter(&self) -> TableWatch {
         self.netfilter.lock().unwrap_or_else(PoisonError::into_inner).watch()
@@ -236,8 +228,7 @@ impl Overlay {
             Err(KernelError::NoLink(_)) => {}
             other => other?,
         }
-        self.netfilter(TableWriter::remove).await?;
-        self.route_dns(false).await
+        self.netfilter(TableWriter::remove).await
     }
 
     /// Runs blocking netlink calls outside the async runtime's worker threads.

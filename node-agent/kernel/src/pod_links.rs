@@ -4,16 +4,38 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo};
-use rtnetlink::packet_route::route::{RouteProtocol, RouteScope};
+use rtnetlink::packet_route::link::{
+    AfSpecInet, AfSpecUnspec, InetDevConfRequest, InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo,
+};
+use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope};
 use rtnetlink::{LinkUnspec, LinkVeth, RouteMessageBuilder};
 
+use crate::error::tolerate;
 use crate::links::{hairpin_mode, link_at};
 use crate::{KernelError, Link, Links, Netns};
 
-const LOOPBACK_INDEX: u32 = 1;
+pub(crate) const LOOPBACK_INDEX: u32 = 1;
+
+/// How a node reaches a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wiring {
+    /// By a route to the node's end of the veth pair.
+    Routed {
+        /// The interface index of that end.
+        index: u32,
+    },
+    /// The node's end is a port of the bridge.
+    Bridged,
+}
+
+impl Wiring {
+    /// That of the node's end of a pod's veth pair.
+    pub fn of(link: &Link) -> Self {
+        if link.master.is_some() { Self::Bridged } else { Self::Routed { index: link.index } }
+    }
+}
 
 /// The end of a veth pair that is in a pod.
 #[derive(Debug, Clone, Copy)]
@@ -27,23 +49,70 @@ pub struct PodEnd<'a> {
 }
 
 impl Links {
-    /// Creates a veth pair with the MTU of `bridge`, of which `name` becomes a port. Both ends stay down.
+    /// Creates a veth pair with the MTU of `bridge`. Both ends stay down. The node's end, `name`, becomes a port of the
+    /// bridge if `is_bridged`, and otherwise gets the bridge's hardware address.
     ///
     /// # Errors
     /// When either name is taken, or the bridge is gone or full.
-    pub async fn add_pod_port(&self, name: &str, bridge: &Link, end: PodEnd<'_>) -> Result<(), KernelError> {
+    pub async fn add_pod_link(
+        &self,
+        name: &str,
+        bridge: &Link,
+        is_bridged: bool,
+        end: PodEnd<'_>,
+    ) -> Result<(), KernelError> {
         let mut peer =
             LinkUnspec::new_with_name(end.name).setns_by_fd(end.namespace.raw_fd()).mtu(bridge.mtu);
         if let Some(mac) = end.mac {
             peer = peer.address(mac.to_vec());
         }
         let peer = InfoData::Veth(vec![InfoVeth::Peer(peer.build())]);
-        let port = LinkVeth::new(name, end.name).set_info_data(peer).mtu(bridge.mtu).controller(bridge.index);
-        let what = || {
-            let (bridge, peer, netns) = (&bridge.name, end.name, end.namespace.name());
-            format!("link add {name} master {bridge} type veth peer {peer} netns {netns}")
-        };
+        let mut port = LinkVeth::new(name, end.name).set_info_data(peer).mtu(bridge.mtu);
+        if is_bridged {
+            port = port.controller(bridge.index);
+        } else if let Some(mac) = bridge.mac {
+            port = port.address(mac.to_vec());
+        }
+        let what = || format!("link add {name} type veth peer {} netns {}", end.name, end.namespace.name());
         self.rtnl.change(RouteNetlinkMessage::NewLink(port.build()), NLM_F_CREATE | NLM_F_EXCL, what).await
+    }
+
+    /// Sets the node's end of a routed pod's veth pair up, and routes each of the pod's addresses to it, with the pod's
+    /// gateway as the node's source address.
+    ///
+    /// The link itself gets no address, so the watchers of the node's addresses do not see pods come and go. Without one
+    /// it may not answer for the gateway, so both ends need [permanent neighbours](Self::pin_neighbour).
+    ///
+    /// # Errors
+    /// When the link is gone, or a gateway is no address of the node.
+    pub async fn route_to_pod(&self, link: &Link, addresses: &[(IpNet, IpAddr)]) -> Result<(), KernelError> {
+        let forwarding = AfSpecInet::DevConfRequest(vec![InetDevConfRequest::Forwarding(1)]);
+        let settings = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![forwarding])]);
+        let up = LinkUnspec::new_with_ifindex(link.index).up().append_attribute(settings).build();
+        self.set(up, || format!("link set {} up", link.name)).await?;
+        for &(address, gateway) in addresses {
+            let mut route = pod_route(link, address.addr());
+            route.attributes.push(RouteAttribute::PrefSource(gateway.into()));
+            let what = || format!("route replace {} dev {} src {gateway}", address.addr(), link.name);
+            self.rtnl
+                .change(RouteNetlinkMessage::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE, what)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the routes to a pod, and so notifies those whose own routes lead through it. The kernel would delete
+    /// IPv4 routes silently with their link. A missing route is no error.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn delete_pod_routes(&self, link: &Link, addresses: &[IpAddr]) -> Result<(), KernelError> {
+        for &address in addresses {
+            let request = RouteNetlinkMessage::DelRoute(pod_route(link, address));
+            let what = || format!("route del {address} dev {}", link.name);
+            tolerate(self.rtnl.change(request, 0, what).await, libc::ESRCH)?;
+        }
+        Ok(())
     }
 
     /// Sets a port of a bridge up, in hairpin mode: the bridge may send a packet back out of the port it came from. A
@@ -124,4 +193,9 @@ impl Links {
         }
         Ok(())
     }
+}
+
+fn pod_route(link: &Link, address: IpAddr) -> RouteMessage {
+    let route = RouteMessageBuilder::<IpAddr>::new_static().output_interface(link.index);
+    route.destination_prefix(address, IpNet::from(address).prefix_len()).scope(RouteScope::Link).build()
 }

@@ -147,6 +147,16 @@ impl Match {
     pub fn output(interface: &str) -> Self {
         Self::is(Selector::OutputInterface, Datum::interface(interface))
     }
+
+    /// `iifname "eth*"`
+    pub fn input_prefix(prefix: &str) -> Self {
+        Test::Prefix(Selector::InputInterface, prefix.to_owned()).into()
+    }
+
+    /// `oifname "eth*"`
+    pub fn output_prefix(prefix: &str) -> Self {
+        Test::Prefix(Selector::OutputInterface, prefix.to_owned()).into()
+    }
 }
 
 impl From<Test> for Match {
@@ -168,6 +178,8 @@ impl Not for Match {
 pub enum Test {
     /// The property has this value, or lies in this range.
     Is(Selector, Datum),
+    /// The name of the interface begins with this text, of 1 to 15 bytes.
+    Prefix(Selector, String),
     /// The key is in this set.
     Member(Vec<Selector>, String),
     /// `meta nfproto ipv4`
@@ -216,6 +228,8 @@ impl BitOr for CtState {
 pub struct CtStatus(pub u32);
 
 impl CtStatus {
+    /// Its first packet has passed all hooks.
+    pub const CONFIRMED: Self = Self(0x8);
     /// Its source is translated.
     pub const SNAT: Self = Self(0x10);
     /// Its destination is translated.

@@ -2,14 +2,16 @@
 //! new to be known.
 //!
 //! The ports are filtered in a table of their own, before destination NAT. After it, a NodePort or a host port that is
-//! reached at a VIP could not be told from the Service's port.
+//! reached at a VIP could not be told from the Service's port. That chain is of type `nat`, so only the first packet of a
+//! connection passes it. A second chain at the input hook has what a `nat` chain does not see, such as invalid segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use litek8s_nft::{
-    Chain, CtState, Datum, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test, Verdict, protocol,
+    Chain, CtState, CtStatus, Datum, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test,
+    Verdict, protocol,
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -17,7 +19,7 @@ use crate::{Desired, Family, Observed};
 
 /// The name of the table that filters ports, in family `inet`.
 pub const PORTS_TABLE: &str = "netwrangler-ports";
-/// After connection tracking (-200), before destination NAT (-100) and the filter of kube-proxy (-110).
+/// Before all destination NAT, and before the filter of kube-proxy (-110).
 const PRIORITY: i32 = -120;
 /// The chain for packets to a closed VIP.
 const CLOSED: &str = "closed";
@@ -78,7 +80,7 @@ impl Filters {
 fn table(closed: &[(IpAddr, &VipPorts)]) -> Table {
     let accept = |condition: Match| Rule::new([condition], [Verdict::Accept.into()]);
     let mut table = Table::new(PORTS_TABLE);
-    let mut prerouting = vec![
+    let mut entry = vec![
         // Replies to egress and to the node's own connections have a VIP as their destination too.
         accept(Test::CtState(CtState::ESTABLISHED | CtState::RELATED).into()),
         accept(Match::input("lo")),
@@ -97,7 +99,7 @@ fn table(closed: &[(IpAddr, &VipPorts)]) -> Table {
         let (vips_name, ports_name) = (format!("closed-vips-{suffix}"), format!("service-ports-{suffix}"));
         let destination = Selector::Destination(family);
         let goto = Verdict::Goto(CLOSED.to_owned());
-        prerouting.push(Rule::new([Match::member([destination], &vips_name)], [goto.into()]));
+        entry.push(Rule::new([Match::member([destination], &vips_name)], [goto.into()]));
         rules.push(accept(Match::member(
             [destination, Selector::Protocol, Selector::DestinationPort],
             &ports_name,
@@ -106,7 +108,10 @@ fn table(closed: &[(IpAddr, &VipPorts)]) -> Table {
     }
     // A rejection would be sent from the node's own address, perhaps into another network.
     rules.push(Rule::new([], [Statement::Counter, Verdict::Drop.into()]));
-    table.chains.insert("filter-vips".to_owned(), Chain::filter(Hook::Prerouting, PRIORITY, prerouting));
+    let mut input = entry.clone();
+    input.insert(1, accept(Test::CtStatus(CtStatus::DNAT).into()));
+    table.chains.insert("new-connections".to_owned(), Chain::nat(Hook::Prerouting, PRIORITY, entry));
+    table.chains.insert("untranslated".to_owned(), Chain::filter(Hook::Input, PRIORITY, input));
     table.chains.insert(CLOSED.to_owned(), Chain::regular(rules));
     table
 }

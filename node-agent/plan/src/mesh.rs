@@ -62,6 +62,8 @@ pub const SCOUT_MARK: u32 = 0x100;
 /// The metric of the mesh's routes. Another program's route to the same network in the main table is a separate route
 /// that takes precedence and is never replaced.
 pub const MESH_METRIC: u32 = 2000;
+/// How the name of every link of the cluster begins: those of pods, the bridge, the mesh, the tunnels and the DNS server.
+pub const LINK_PREFIX: &str = "litek8s";
 /// The name of the WireGuard device.
 pub const DEVICE: &str = "litek8s-wg";
 /// The default UDP port of the device.

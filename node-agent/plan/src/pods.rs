@@ -4,18 +4,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
 use litek8s_nft::{
-    Chain, CtStatus, Datum, Family, Hook, Match, Nat, Rule, Selector, Statement, Table, Test, Verdict,
+    Chain, CtStatus, Datum, Family, Field, Hook, Match, Nat, Rule, Selector, Statement, Table, Test, Verdict,
 };
 
-use crate::mesh::{DEVICE, ROUTED_MARK};
+use crate::mesh::{LINK_PREFIX, ROUTED_MARK, pod_side};
+use crate::nft::{in_set, set_of};
 
 /// The name of the table that masquerades, in family `inet`.
 pub const PODS_TABLE: &str = "litek8s-pods";
 /// The name of the table of host ports, in family `inet`.
 pub const HOST_PORTS_TABLE: &str = "litek8s-host-ports";
 
+/// The lowest priority that a chain of type `nat` can have. A chain that translates a packet hides it from later ones.
+pub const FIRST_NAT_PRIORITY: i32 = -199;
+
 const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
-const MASQUERADE: Statement = Statement::Masquerade { fully_random: false };
 /// The chain with a rule for each host port.
 const PORTS: &str = "ports";
 
@@ -34,30 +37,42 @@ pub struct PortMapping {
     pub pod_port: u16,
 }
 
-/// The table that masquerades packets from these pod networks, unless they stay in the cluster: on `bridge`, in the
-/// mesh, on a trusted LAN, or on the link to the node's DNS server. `None` without networks.
-pub fn pods_table(networks: &[IpNet], bridge: &str) -> Option<Table> {
+/// The table that masquerades packets from these pod networks, unless they stay in the cluster: on one of its links, or
+/// on a trusted LAN. It drops the new connections of the `limited` addresses. `None` without networks.
+///
+/// Its chains are of type `nat`, so only the first packet of a connection passes them.
+pub fn pods_table(networks: &[IpNet], limited: &[IpAddr]) -> Option<Table> {
     if networks.is_empty() {
         return None;
     }
-    let inside = [DEVICE, bridge, "litek8s-dns"]
-        .map(|link| Rule::new([Match::output(link)], [Verdict::Accept.into()]));
     let routed = Match::is(Selector::CtMark(ROUTED_MARK), Datum::Mark(ROUTED_MARK));
-    let inside = inside.into_iter().chain([Rule::new([routed], [Verdict::Accept.into()])]);
-    let leaving = networks.iter().map(|network| Rule::new([Match::source(*network)], [MASQUERADE]));
+    let inside =
+        [Match::output_prefix(LINK_PREFIX), routed].map(|test| Rule::new([test], [Verdict::Accept.into()]));
+    let masquerade = || [Statement::Masquerade { fully_random: false }];
+    let leaving = networks.iter().map(|network| Rule::new([Match::source(*network)], masquerade()));
     let mut table = Table::new(PODS_TABLE);
     // After `srcnat` (100), and so after pods with a VIP got it as their source: the first translation of a connection
     // counts.
-    table.chains.insert("leaving".into(), Chain::nat(Hook::Postrouting, 110, inside.chain(leaving)));
+    table
+        .chains
+        .insert("leaving".into(), Chain::nat(Hook::Postrouting, 110, inside.into_iter().chain(leaving)));
+    if !limited.is_empty() {
+        let rules = [(Family::V4, "limited-ipv4"), (Family::V6, "limited-ipv6")].map(|(family, name)| {
+            let addresses = limited.iter().copied().filter(|address| Family::of(*address) == family);
+            table.sets.insert(name.to_owned(), set_of(Field::Address(family), addresses));
+            in_set(Selector::Source(family), name, Verdict::Drop)
+        });
+        table.chains.insert("limits".into(), Chain::nat(Hook::Prerouting, FIRST_NAT_PRIORITY, rules));
+    }
     Some(table)
 }
 
-/// The table that leads ports of the node to pods on `bridge`. `None` without mappings.
+/// The table that leads ports of the node to pods. `None` without mappings.
 ///
-/// A client keeps its address. Only the node's own loopback and the target itself are masqueraded,
+/// A client keeps its address. Only the node's own loopback and the target itself get the pod's gateway as their source,
 /// because their answers would otherwise not come back through the translation. The table also keeps pods away from the
-/// node's loopback addresses, which `route_localnet` on the bridge would expose (CVE-2020-8558).
-pub fn host_ports_table(mappings: &[PortMapping], bridge: &str) -> Option<Table> {
+/// node's loopback addresses, which `route_localnet` on their links would expose (CVE-2020-8558).
+pub fn host_ports_table(mappings: &[PortMapping]) -> Option<Table> {
     if mappings.is_empty() {
         return None;
     }
@@ -65,16 +80,16 @@ pub fn host_ports_table(mappings: &[PortMapping], bridge: &str) -> Option<Table>
     let enter = || Rule::always(Verdict::Jump(PORTS.to_owned()));
     // The kernel routes nothing from ::1.
     let ports = [skip(IpAddr::V6(Ipv6Addr::LOCALHOST).into())].into_iter().chain(mappings.iter().map(dnat));
-    let masquerades = mappings.iter().flat_map(|mapping| masquerades(mapping, bridge));
+    let snat = mappings.iter().flat_map(snat);
     let guards = [Match::source(LOOPBACK), Match::destination(LOOPBACK)]
-        .map(|loopback| Rule::new([Match::input(bridge), loopback], [Verdict::Drop.into()]));
+        .map(|loopback| Rule::new([Match::input_prefix(LINK_PREFIX), loopback], [Verdict::Drop.into()]));
     let chains = [
         (PORTS, Chain::regular(ports)),
         // A neighbour must not reach a port that was opened on loopback only.
         ("prerouting", Chain::nat(Hook::Prerouting, -100, [skip(LOOPBACK), enter()])),
         ("output", Chain::nat(Hook::Output, -100, [enter()])),
         // Before the SNAT to a VIP.
-        ("postrouting", Chain::nat(Hook::Postrouting, 90, masquerades)),
+        ("postrouting", Chain::nat(Hook::Postrouting, 90, snat)),
         // Before connection tracking.
         ("guard-loopback", Chain::filter(Hook::Prerouting, -300, guards)),
     ];
@@ -91,19 +106,18 @@ fn dnat(mapping: &PortMapping) -> Rule {
     Rule::new(matches, [Statement::Dnat(Nat::Socket(pod))])
 }
 
-fn masquerades(mapping: &PortMapping, bridge: &str) -> Vec<Rule> {
+fn snat(mapping: &PortMapping) -> Vec<Rule> {
     let pod = mapping.pod.addr();
     let sources = [IpNet::from(pod), LOOPBACK].into_iter();
     let rules = sources.filter(|source| source.addr().is_ipv4() == pod.is_ipv4()).map(|source| {
         let matches = [
-            Match::output(bridge),
             Test::CtStatus(CtStatus::DNAT).into(),
             Match::destination(pod),
             Match::protocol(mapping.protocol),
             Match::destination_port(mapping.pod_port),
             Match::source(source),
         ];
-        Rule::new(matches, [MASQUERADE])
+        Rule::new(matches, [Statement::Snat { to: Nat::Address(pod_side(mapping.pod)), fully_random: false }])
     });
     rules.collect()
 }

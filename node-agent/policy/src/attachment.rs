@@ -1,16 +1,18 @@
-//! The pods that the agent itself has connected to the node's bridge.
+//! The pods that the agent itself has connected.
 
 use std::net::IpAddr;
 
-use litek8s_kernel::PodPort;
+use litek8s_kernel::{PodPort, Wiring};
 
-/// A pod's interface on the node's bridge.
+/// A pod's interface to its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attachment {
     /// The Pod's UID. Without one, the pod is recognised by the addresses in its status.
     pub uid: Option<String>,
     /// The name of the node's end of the veth pair.
     pub link: String,
+    /// `None` while the pair does not exist.
+    pub wiring: Option<Wiring>,
     /// The hardware address of the pod's end.
     pub mac: [u8; 6],
     /// The pod's addresses.
@@ -24,11 +26,14 @@ pub(crate) fn ports(attachments: &[Attachment], is_router: impl Fn(&Attachment) 
     if !attachments.iter().all(|pod| pod.is_routed) {
         return Vec::new();
     }
-    let port = |pod: &Attachment| PodPort {
-        link: pod.link.clone(),
-        mac: pod.mac,
-        addresses: pod.addresses.clone(),
-        is_router: is_router(pod),
+    let port = |pod: &Attachment| {
+        Some(PodPort {
+            link: pod.link.clone(),
+            wiring: pod.wiring?,
+            mac: pod.mac,
+            addresses: pod.addresses.clone(),
+            is_router: is_router(pod),
+        })
     };
-    attachments.iter().map(port).collect()
+    attachments.iter().filter_map(port).collect()
 }

@@ -24,7 +24,7 @@ use crate::view::{Direction, View};
 use lane::Lane;
 pub(crate) use peers::domain_set_name;
 
-/// The name of both tables, in the families `inet` and `bridge`.
+/// The name of the tables, in the families `inet`, `netdev` and `bridge`.
 pub(crate) const TABLE: &str = "litek8s-policy";
 /// The bit of `ct mark` that says that a connection is no longer allowed. No packet mark is used.
 pub(crate) const REVOKED: u32 = 1 << 28;

@@ -1,4 +1,4 @@
-//! Keeps the two tables in the kernel. Its calls block.
+//! Keeps the tables in the kernel. Its calls block.
 
 use std::collections::BTreeMap;
 
@@ -52,11 +52,12 @@ impl Dataplane {
         self.table.writer.counters()
     }
 
-    pub(crate) fn watches(&self) -> [TableWatch; 2] {
-        [self.table.writer.watch(), self.guard.watch()]
+    pub(crate) fn watches(&self) -> [TableWatch; 3] {
+        let [routed, bridged] = self.guard.watches();
+        [self.table.writer.watch(), routed, bridged]
     }
 
-    /// Removes both tables. Missing ones are no error.
+    /// Removes all tables. Missing ones are no error.
     pub(crate) fn remove(&mut self) -> Result<(), KernelError> {
         self.invalidate();
         self.write(None).and(self.guard.guard(&[])).map(drop)

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use litek8s_crds::policy::{Id, NodePolicySpec, NodeRules};
+use litek8s_kernel::Wiring;
 use serde_json::{Value, json};
 
 use crate::Attachment;
@@ -20,6 +21,7 @@ pub(crate) fn attachment(pod: u8) -> Attachment {
     Attachment {
         uid: Some(format!("pod-{pod}")),
         link: format!("litek8s-{pod}"),
+        wiring: Some(Wiring::Routed { index: 100 + u32::from(pod) }),
         mac: [0x0a, 0x58, 10, 42, 0, pod],
         addresses: vec![ip(&format!("10.42.0.{pod}")), ip(&format!("fd42::{pod}"))],
         is_routed: true,

@@ -156,8 +156,15 @@ impl Shared {
         let _ = timeout_at(self.list_deadline, self.client.unless_offline(listed)).await;
         let uid = pod.and_then(|pod| pod.metadata.uid.as_deref());
         let fenced = uid.filter(|_| pod.is_some_and(|pod| pod.annotations().contains_key(ANNOTATION_FENCE)));
+        // The kernel may still have the link of the Pod's previous sandbox.
+        let current = self.attachments.borrow().clone();
+        let is_guarded = |pod: &Attachment| {
+            pod.addresses == addresses
+                && pod.uid.as_deref() == uid
+                && current.as_ref().is_none_or(|current| current.contains(pod))
+        };
         let is_loaded = |applied: &Applied| {
-            applied.attachments.iter().any(|pod| pod.addresses == addresses && pod.uid.as_deref() == uid)
+            applied.attachments.iter().any(is_guarded)
                 && applied
                     .rules
                     .as_ref()
@@ -232,6 +239,7 @@ mod tests {
         let attachment = Attachment {
             uid: Some("u".to_owned()),
             link: "litek8s-5".to_owned(),
+            wiring: None,
             mac: [0; 6],
             addresses: addresses.clone(),
             is_routed: true,

@@ -5,7 +5,7 @@
 //! NodePolicy objects ─► NodeRules ─┐            ┌─► compile ─► table inet litek8s-policy ─► counters, drop log
 //!     (or the checkpoint)          ├─► View ────┤
 //! pod network ─► Gate ─► attachments┘            └─► sweep ─► conntrack marks of forbidden connections
-//!                          └─► table bridge litek8s-policy
+//!                          └─► tables netdev and bridge litek8s-policy
 //! ```
 //!
 //! The tables stay in force while no agent runs. `docs/networking/firewalls.md` lists their hooks.

@@ -13,9 +13,7 @@ use litek8s_crds::names::CONDITION_FIREWALL_DROPS;
 use litek8s_firewall::{Port, is_own_table, manual_fix};
 use litek8s_kernel::{BaseChain, Counters};
 use litek8s_nft::{Chain, CtState, CtStatus, Hook, Match, Rule, Statement, Table, Test, Verdict};
-use litek8s_plan::mesh::DEVICE;
-
-use crate::pods::BRIDGE;
+use litek8s_plan::mesh::LINK_PREFIX;
 
 /// The table of counters, in family `inet`.
 pub(super) const TABLE: &str = "litek8s-firewall-check";
@@ -27,17 +25,15 @@ const EXPIRY: Duration = Duration::from_secs(120);
 const MANAGE_FIX: &str =
     "Run litek8s install with --manage-firewall=true on the node, or add firewall rules yourself. ";
 
-/// Counts each packet from or to a pod or the mesh once in each chain. A firewall is right to drop what a neighbour
+/// Counts each packet from or to a link of the cluster once in each chain. A firewall is right to drop what a neighbour
 /// routes straight to a pod, and kube-proxy what fits no connection, so both are left out.
 pub(super) fn table() -> Table {
-    let ours = [BRIDGE, DEVICE].into_iter().flat_map(|link| {
-        let to = |test: Test| vec![Match::output(link), test.into()];
-        [
-            vec![Match::input(link), !Match::from(Test::CtState(CtState::INVALID))],
-            to(Test::CtState(CtState::ESTABLISHED)),
-            to(Test::CtStatus(CtStatus::DNAT)),
-        ]
-    });
+    let to = |test: Test| vec![Match::output_prefix(LINK_PREFIX), test.into()];
+    let ours = [
+        vec![Match::input_prefix(LINK_PREFIX), !Match::from(Test::CtState(CtState::INVALID))],
+        to(Test::CtState(CtState::ESTABLISHED)),
+        to(Test::CtStatus(CtStatus::DNAT)),
+    ];
     let rules = ours.map(|matches| Rule::new(matches, [Statement::Counter, Verdict::Accept.into()]));
     let mut table = Table::new(TABLE);
     for (name, priority) in [BEFORE, AFTER] {

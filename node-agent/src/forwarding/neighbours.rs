@@ -14,10 +14,8 @@ use litek8s_nft::{
     Chain, CtState, CtStatus, Datum, Family, Field, Hook, Match, Rule, Selector, Set, Statement, Table, Test,
     Verdict,
 };
-use litek8s_plan::mesh::{DEVICE, ROUTED_MARK};
+use litek8s_plan::mesh::{LINK_PREFIX, ROUTED_MARK};
 use tokio::sync::watch;
-
-use crate::pods::BRIDGE;
 
 /// The name of the table, in family `inet`.
 pub(super) const TABLE: &str = "litek8s-forwarding";
@@ -72,18 +70,14 @@ impl NeighbourFilter {
         let defaults =
             HostNetwork::list(&self.netns).await?.into_iter().filter(|to| to.network.prefix_len() == 0);
         let uplinks = defaults.filter_map(|route| route.interface).collect();
-        let (from, to) = closed_links(&links, &uplinks, self.in_mesh);
-        self.writer.sync(&table(families, &from, &to)).map(drop)
+        let (from, to) = closed_links(&links, &uplinks);
+        self.writer.sync(&table(families, &from, &to, self.in_mesh)).map(drop)
     }
 }
 
-/// The links on which neighbours are, and those that they must not be routed to. The bridges and tunnels of other
-/// programs are left to those programs' rules.
-fn closed_links<'a>(
-    links: &'a [Link],
-    uplinks: &BTreeSet<String>,
-    in_mesh: bool,
-) -> (Vec<&'a str>, Vec<&'a str>) {
+/// The links on which neighbours are, and those of the machine that they must not be routed to. The bridges and tunnels
+/// of other programs are left to those programs' rules.
+fn closed_links<'a>(links: &'a [Link], uplinks: &BTreeSet<String>) -> (Vec<&'a str>, Vec<&'a str>) {
     let has_cable = |bridge: &Link| {
         links.iter().any(|port| port.master == Some(bridge.index) && port.kind == LinkKind::Cable)
     };
@@ -96,7 +90,7 @@ fn closed_links<'a>(
                 LinkKind::Other => false,
             }
     };
-    let foreign = links.iter().filter(|link| !link.name.starts_with("litek8s"));
+    let foreign = links.iter().filter(|link| !link.name.starts_with(LINK_PREFIX));
     let from: Vec<&str> = foreign.filter(has_neighbours).map(|link| link.name.as_str()).collect();
     // Docker before version 28 protects its containers only if it has turned forwarding on itself.
     let is_dockers = |name: &&str| {
@@ -104,29 +98,29 @@ fn closed_links<'a>(
         *name == "docker0" || id.is_some_and(|id| id.bytes().all(|digit| digit.is_ascii_hexdigit()))
     };
     let of_docker = links.iter().map(|link| link.name.as_str()).filter(is_dockers);
-    // Without the mesh, other nodes route to the pods' addresses.
-    let of_cluster = [BRIDGE, DEVICE].into_iter().filter(|_| in_mesh);
-    let to = from.iter().copied().chain(of_docker).chain(of_cluster).collect();
+    let to = from.iter().copied().chain(of_docker).collect();
     (from, to)
 }
 
-fn table(families: &[Family], from: &[&str], to: &[&str]) -> Table {
+fn table(families: &[Family], from: &[&str], to: &[&str], in_mesh: bool) -> Table {
     let mut table = Table::new(TABLE);
     for (name, links) in [("neighbours", from), ("closed", to)] {
         let mut set = Set::new([Field::Interface]);
         links.iter().for_each(|link| set.insert([Datum::interface(link)]));
         table.sets.insert(name.to_owned(), set);
     }
-    let enter = |family: &Family| {
-        let matches = [
-            Match::member([Selector::InputInterface], "neighbours"),
-            Match::member([Selector::OutputInterface], "closed"),
-            Test::Family(*family).into(),
-        ];
-        Rule::new(matches, [Verdict::Goto(FROM_NEIGHBOUR.to_owned()).into()])
-    };
+    let known = Test::CtState(CtState::ESTABLISHED | CtState::RELATED | CtState::UNTRACKED);
+    let mut base = vec![Rule::new([known.into()], [Verdict::Accept.into()])];
+    // Without the mesh, other nodes route to the pods' addresses.
+    let of_cluster = in_mesh.then(|| Match::output_prefix(LINK_PREFIX));
+    for closed in [Match::member([Selector::OutputInterface], "closed")].into_iter().chain(of_cluster) {
+        base.extend(families.iter().map(|family| {
+            let from = Match::member([Selector::InputInterface], "neighbours");
+            let goto = Verdict::Goto(FROM_NEIGHBOUR.to_owned());
+            Rule::new([from, closed.clone(), Test::Family(*family).into()], [goto.into()])
+        }));
+    }
     let allowed = [
-        Test::CtState(CtState::ESTABLISHED | CtState::RELATED | CtState::UNTRACKED).into(),
         Test::CtStatus(CtStatus::SNAT | CtStatus::DNAT).into(),
         Match::is(Selector::CtMark(ROUTED_MARK), Datum::Mark(ROUTED_MARK)),
         // The kernel's own neighbour discovery, IGMP and MLD have an input interface here.
@@ -135,7 +129,7 @@ fn table(families: &[Family], from: &[&str], to: &[&str]) -> Table {
     let allowed = allowed.into_iter().chain(MULTICAST.map(Match::destination));
     let rules = allowed.map(|condition| Rule::new([condition], [Verdict::Accept.into()]));
     let rules = rules.chain([Rule::new([], [Statement::Counter, Verdict::Drop.into()])]);
-    let base = Chain::filter(Hook::Postrouting, PRIORITY, families.iter().map(enter));
+    let base = Chain::filter(Hook::Postrouting, PRIORITY, base);
     table
         .chains
         .extend([("postrouting".to_owned(), base), (FROM_NEIGHBOUR.to_owned(), Chain::regular(rules))]);
@@ -172,16 +166,15 @@ mod tests {
             master,
         }));
         let uplinks = ["ppp0".to_owned()].into();
-        let (from, to) = closed_links(&links, &uplinks, true);
+        let (from, to) = closed_links(&links, &uplinks);
         assert_eq!(from, ["eth0", "br0", "ppp0"]);
-        assert_eq!(to[3..], ["docker0", BRIDGE, DEVICE]);
-        assert_eq!(closed_links(&links, &uplinks, false).1[3..], ["docker0"]);
+        assert_eq!(to[3..], ["docker0"]);
     }
 
     #[tokio::test]
     async fn a_table_that_is_in_force_is_not_written_again() {
         let mut writer = TableWriter::open(&Netns::unnamed().unwrap(), TABLE).unwrap();
-        let table = table(&Family::ALL, &["eth0"], &["eth0", BRIDGE]);
+        let table = table(&Family::ALL, &["eth0"], &["eth0"], true);
         assert!(!writer.sync(&table).unwrap().is_empty());
         assert_eq!(writer.sync(&table).unwrap(), []);
     }

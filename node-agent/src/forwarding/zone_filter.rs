@@ -29,8 +29,10 @@ pub(super) fn table(filter: &ZoneFilter) -> Table {
     // A segment outside the window must not end its connection.
     rules.push(Rule::new([Test::CtState(CtState::INVALID).into()], [Verdict::Drop.into()]));
     rules.push(Rule::new([], [Statement::Counter, Statement::Reject(Reject::AdminProhibited)]));
-    let enter =
-        |name: &&str| Rule::new([Match::input(name)], [Verdict::Goto(FROM_CLUSTER.to_owned()).into()]);
+    let enter = |name: &&str| {
+        let link = name.strip_suffix('+').map_or_else(|| Match::input(name), Match::input_prefix);
+        Rule::new([link], [Verdict::Goto(FROM_CLUSTER.to_owned()).into()])
+    };
     let mut table = Table::new(TABLE);
     let input = Chain::filter(Hook::Input, PRIORITY, filter.interfaces.iter().map(enter));
     table.chains.extend([("input".to_owned(), input), (FROM_CLUSTER.to_owned(), Chain::regular(rules))]);
@@ -65,7 +67,7 @@ mod tests {
             opening("fd42::/56", Some((protocol::UDP, 8000..=8010))),
             opening("10.42.7.0/24", None),
         ];
-        let mut filter = ZoneFilter { interfaces: vec!["litek8s0"], openings };
+        let mut filter = ZoneFilter { interfaces: vec!["litek8s0", "litek8s+"], openings };
         let mut writer = TableWriter::open(&Netns::unnamed().unwrap(), TABLE).unwrap();
         assert!(!writer.sync(&table(&filter)).unwrap().is_empty());
         filter.openings.push(opening("ipset:office", None));

@@ -28,8 +28,6 @@ pub(super) struct Ground {
     laid: Option<(Device, BTreeMap<IpNet, MeshRoute>)>,
     /// The filter that was last applied successfully.
     filter: Option<(OverlayFilter, ExternalFilter)>,
-    /// Whether the device may have a route to the node's DNS server, as after an earlier agent.
-    routes_dns: bool,
     /// The device with the peers of an earlier agent, until the Nodes are listed. It may be newer than the saved ones.
     pub(super) inherited: Option<ObservedDevice>,
 }
@@ -48,17 +46,7 @@ impl Ground {
             !device.peers.is_empty() || device.port == port && overlay.relayed().await?.is_some();
         let inherited = is_configured.then_some(device);
         let precedence = Precedence::open()?;
-        Ok(Self {
-            plane,
-            overlay,
-            lan,
-            precedence,
-            key,
-            laid: None,
-            filter: None,
-            routes_dns: true,
-            inherited,
-        })
+        Ok(Self { plane, overlay, lan, precedence, key, laid: None, filter: None, inherited })
     }
 
     pub(super) fn opened(&self) -> OpenedDevice {
@@ -95,7 +83,7 @@ impl Ground {
             // Nothing would confine them.
             mesh.peers.retain(|key, _| !external.peers().contains_key(key));
         }
-        let mut done = filtered.and(self.settle_peers(mesh).await).and(self.settle_dns(external).await);
+        let mut done = filtered.and(self.settle_peers(mesh).await);
         if self.laid.as_ref().is_none_or(|(device, routes)| *device != mesh.device || *routes != mesh.routes)
         {
             let link = self.settle_link(mesh, own).await;
@@ -164,16 +152,6 @@ impl Ground {
                 .await??;
         }
         Ok(())
-    }
-
-    async fn settle_dns(&mut self, external: &ExternalFilter) -> Result<(), String> {
-        let is_wanted = !external.peers().is_empty();
-        if !is_wanted && !self.routes_dns {
-            return Ok(());
-        }
-        let routed = self.overlay.route_dns(is_wanted).await;
-        self.routes_dns = is_wanted || routed.is_err();
-        self.report("failed to route the DNS queries of MeshPeers", routed)
     }
 
     async fn settle_peers(&self, mesh: &Mesh) -> Result<(), String> {

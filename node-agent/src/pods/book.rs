@@ -51,6 +51,11 @@ impl Pod {
         self.uid.as_deref().or(self.key.kubelet_uid())
     }
 
+    /// Whether it sends to its neighbours through the node. The agent's own kubelet never had pods that do not.
+    pub(super) fn is_routed(&self) -> bool {
+        self.routed || self.key.kubelet_uid().is_some()
+    }
+
     /// Whether the node has got other networks than those of its addresses.
     pub(super) fn is_outside(&self, networks: &[IpNet]) -> bool {
         let is_inside =

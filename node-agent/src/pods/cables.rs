@@ -1,12 +1,14 @@
-//! The kernel state of the pod network: a bridge, and for each pod a veth pair from the bridge into the pod's network
-//! namespace.
+//! The kernel state of the pod network: for each pod a veth pair into its network namespace, and a route to that.
+//!
+//! The bridge has the pods' gateway addresses, and the route that makes a free address unreachable. No packet of a routed
+//! pod passes it. Its ports are the pods that 0.4.0 has started, and all pods of a host whose firewall needs that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use litek8s_kernel::{
-    HostNetwork, KernelError, Link, Links, Netns, PodEnd, PodTables, PortMapping, enable_forwarding,
+    HostNetwork, KernelError, Link, Links, Netns, PodEnd, PodTables, PortMapping, Wiring, enable_forwarding,
     forget_udp_flows, pod_link, pod_link_number,
 };
 use litek8s_plan::Family;
@@ -29,6 +31,10 @@ pub(super) struct Cables {
     netns: Netns,
     links: Links,
     pub(super) tables: PodTables,
+    /// How each pod that has a veth pair is reached, by its number.
+    wirings: BTreeMap<u32, Wiring>,
+    /// The addresses whose new connections are dropped.
+    pub(super) limited: Vec<IpAddr>,
     /// The index and the addresses of the bridge when its sysctls and its table were last written.
     configured: Option<(u32, BTreeSet<IpNet>)>,
 }
@@ -37,7 +43,12 @@ impl Cables {
     pub(super) fn open(netns: Netns) -> Result<Self, KernelError> {
         let links = Links::open(&netns)?;
         let tables = PodTables::open(&netns)?;
-        Ok(Self { netns, links, tables, configured: None })
+        Ok(Self { netns, links, tables, wirings: BTreeMap::new(), limited: Vec::new(), configured: None })
+    }
+
+    /// `None` while the pod has no veth pair.
+    pub(super) fn wiring(&self, pod: &Pod) -> Option<Wiring> {
+        self.wirings.get(&pod.number).copied()
     }
 
     /// Creates the bridge or corrects it: it gets exactly these addresses, forwards packets of pods, and masquerades
@@ -129,7 +140,7 @@ impl Cables {
     /// Masquerades the pods' packets to destinations outside the pod networks. Does nothing if that is already set up.
     pub(super) fn masquerade(&self, bridge: impl IntoIterator<Item = IpNet>) -> Result<(), KernelError> {
         let networks: Vec<IpNet> = bridge.into_iter().map(|address| address.trunc()).collect();
-        self.tables.masquerade(&networks, BRIDGE)
+        self.tables.masquerade(&networks, &self.limited)
     }
 
     /// Sets the host ports, and deletes the flows of the UDP ports that have changed.
@@ -163,13 +174,25 @@ impl Cables {
     }
 
     fn remove_tables(&self) -> Result<(), KernelError> {
-        self.tables.masquerade(&[], BRIDGE)?;
+        self.tables.masquerade(&[], &[])?;
         self.map_ports(&[], &[])
     }
 
-    /// Creates a pod's veth pair and configures the pod's end. After a failure, [`Cables::unplug`] removes what was
+    /// Lets the node reach the pod's host ports from 127.0.0.1. [`Cables::map_ports`] must have written the table that
+    /// keeps pods away from the node's loopback addresses.
+    pub(super) fn allow_loopback(&self, pod: &Pod) -> Result<(), KernelError> {
+        self.netns.write_sysctl(&format!("net/ipv4/conf/{}/route_localnet", host_end(pod)), "1")
+    }
+
+    /// Creates a pod's veth pair and configures both ends. After a failure, [`Cables::unplug`] removes what was
     /// created.
-    pub(super) async fn plug(&self, pod: &Pod, netns: &str, bridge: &Link) -> Result<Connected, Failure> {
+    pub(super) async fn plug(
+        &mut self,
+        pod: &Pod,
+        netns: &str,
+        bridge: &Link,
+        is_bridged: bool,
+    ) -> Result<Connected, Failure> {
         let inside = self.inside(netns)?;
         let (host, interface) = (host_end(pod), pod.key.interface.as_str());
         let links = Links::open(&inside)?;
@@ -182,14 +205,46 @@ impl Cables {
         // The hardware address is derived from the IP address. When a later pod gets the same IP address, the neighbour
         // entries of other pods stay valid.
         let mac = pod.given.first().map(|first| mac(first.address.addr()));
-        self.links.add_pod_port(&host, bridge, PodEnd { namespace: &inside, name: interface, mac }).await?;
+        self.links
+            .add_pod_link(&host, bridge, is_bridged, PodEnd { namespace: &inside, name: interface, mac })
+            .await?;
         inside.run(|| set_sysctls(&inside, pod, interface))??;
-        // A port of a bridge needs no address and no routes of its own. A kernel without IPv6 gives it none anyway.
-        let _ = self.netns.write_sysctl(&format!("net/ipv6/conf/{host}/disable_ipv6"), "1");
         let (port, end) = (self.links.get(&host).await?, links.get(interface).await?);
-        self.links.set_pod_port_up(&port).await?;
         let addresses: Vec<_> = pod.given.iter().map(|given| (given.address, given.gateway)).collect();
         links.set_pod_end_up(&end, &addresses).await?;
+        self.set_ipv6(&host, !is_bridged && has_ipv6(pod))?;
+        if is_bridged {
+            self.attach(pod, &port, &end, bridge).await?;
+        } else {
+            for given in &pod.given {
+                if let (Some(of_node), Some(of_pod)) = (port.mac, end.mac) {
+                    links.pin_neighbour(&end, given.gateway, of_node).await?;
+                    self.links.pin_neighbour(&port, given.address.addr(), of_pod).await?;
+                }
+            }
+            self.links.route_to_pod(&port, &addresses).await?;
+        }
+        self.wirings.insert(pod.number, Wiring::of(&port));
+        let ends = [port, end].map(|link| End { name: link.name, mac: text(link.mac) });
+        Ok(Connected { ends, mtu: bridge.mtu, addresses: pod.given.clone() })
+    }
+
+    /// Prepares the node's end of a veth pair, which gets no IPv6 address even if it `is_routed` in that family.
+    fn set_ipv6(&self, link: &str, is_routed: bool) -> Result<(), KernelError> {
+        let set = |key, value| self.netns.write_sysctl(&format!("net/ipv6/conf/{link}/{key}"), value);
+        if !is_routed {
+            // A kernel without IPv6 lacks the setting.
+            let _ = set("disable_ipv6", "1");
+            return Ok(());
+        }
+        // No pod may become the node's router.
+        let settings = [("accept_ra", "0"), ("addr_gen_mode", "1"), ("disable_ipv6", "0")];
+        settings.into_iter().try_for_each(|(key, value)| set(key, value))
+    }
+
+    /// Sets a pod's port of the bridge up.
+    async fn attach(&self, pod: &Pod, port: &Link, end: &Link, bridge: &Link) -> Result<(), KernelError> {
+        self.links.set_pod_port_up(port).await?;
         // If somebody tried an address while it was free, the node may still be resolving it. The pod's first clients
         // would wait up to a second for the next request, or be told "no route to host" if the last one is already out.
         for (address, mac) in pod.given.iter().filter_map(|given| Some((given.address.addr(), end.mac?))) {
@@ -197,15 +252,21 @@ impl Cables {
                 tracing::warn!(%error, "failed to add a pod's neighbour entry; the kernel will resolve it");
             }
         }
-        let ends = [port, end].map(|link| End { name: link.name, mac: text(link.mac) });
-        Ok(Connected { ends, mtu: bridge.mtu, addresses: pod.given.clone() })
+        Ok(())
     }
 
-    /// Removes a pod's veth pair and neighbour entries; missing ones are no error.
-    pub(super) async fn unplug(&self, pod: &Pod) -> Result<(), KernelError> {
-        self.remove(&host_end(pod)).await?;
+    /// Removes a pod's veth pair, routes and neighbour entries; missing ones are no error.
+    pub(super) async fn unplug(&mut self, pod: &Pod) -> Result<(), KernelError> {
+        let (host, addresses) =
+            (host_end(pod), Vec::from_iter(pod.given.iter().map(|given| given.address.addr())));
+        if let Ok(link) = self.links.get(&host).await
+            && let Err(error) = self.links.delete_pod_routes(&link, &addresses).await
+        {
+            tracing::debug!(%error, "failed to delete a pod's routes; they end with its link");
+        }
+        self.remove(&host).await?;
+        self.wirings.remove(&pod.number);
         // Until the entries expired, the bridge would flood the pod's packets to all other pods.
-        let addresses: Vec<IpAddr> = pod.given.iter().map(|given| given.address.addr()).collect();
         self.links.delete_neighbours(BRIDGE, &addresses).await
     }
 
@@ -233,12 +294,15 @@ impl Cables {
         Ok(self.links.list().await?.iter().filter_map(|link| pod_link_number(&link.name)).collect())
     }
 
-    /// Removes the veth pairs that belong to none of these pods.
-    pub(super) async fn remove_strays(&self, pods: &[Pod]) -> Result<(), KernelError> {
-        for link in self.links.list().await? {
-            if pod_link_number(&link.name).is_some_and(|number| pods.iter().all(|pod| pod.number != number)) {
-                self.remove(&link.name).await?;
-            }
+    /// Takes over the veth pairs of these pods, and removes all others.
+    pub(super) async fn adopt(&mut self, pods: &[Pod]) -> Result<(), KernelError> {
+        let links = self.links.list().await?;
+        let numbered = links.iter().filter_map(|link| Some((pod_link_number(&link.name)?, link)));
+        let (own, strays): (Vec<_>, Vec<_>) =
+            numbered.partition(|(number, _)| pods.iter().any(|pod| pod.number == *number));
+        self.wirings = own.into_iter().map(|(number, link)| (number, Wiring::of(link))).collect();
+        for (_, link) in strays {
+            self.remove(&link.name).await?;
         }
         Ok(())
     }
@@ -262,13 +326,16 @@ impl Cables {
     }
 }
 
+fn has_ipv6(pod: &Pod) -> bool {
+    pod.given.iter().any(|given| given.address.addr().is_ipv6())
+}
+
 /// Sets up a pod's interface before it goes up. Outside the pod's namespace, each write would need a thread.
 fn set_sysctls(inside: &Netns, pod: &Pod, interface: &str) -> Result<(), KernelError> {
-    if pod.given.iter().any(|given| given.address.addr().is_ipv6()) {
+    if has_ipv6(pod) {
         inside.write_sysctl(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0")?;
     }
-    // The bridge would flood each router solicitation and duplicate address probe to all other pods. No router
-    // advertises itself there, and hardware addresses are unique. A kernel without IPv6 lacks the settings.
+    // No router advertises itself on this link, and hardware addresses are unique. A kernel without IPv6 lacks the settings.
     for setting in ["accept_ra", "accept_dad"] {
         let _ = inside.write_sysctl(&format!("net/ipv6/conf/{interface}/{setting}"), "0");
     }

@@ -1,6 +1,7 @@
 //! Connects and disconnects pods, one request after another, and keeps the address book in line with that.
 
 mod cluster;
+mod flows;
 mod kubelet;
 mod policy;
 mod probe;
@@ -15,10 +16,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::join3;
+use futures::future::join4;
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::{Entry, Kind, Slot};
+use litek8s_firewall::{ThisHost, needs_bridge};
 use litek8s_kernel::Netns;
 use litek8s_plan::mesh;
 use litek8s_policy::Gate;
@@ -26,7 +28,7 @@ use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::SOCKET;
-use super::book::Book;
+use super::book::{Book, Pod};
 use super::cables::Cables;
 use super::host_ports::{self, HostPort};
 use super::protocol::{Answer, Attachment, Failure, Key};
@@ -84,7 +86,7 @@ pub(super) async fn serve(
     kubelet.open(pods.clone());
     tokio::select! {
         () = socket::serve(&state_dir, pods.clone(), &shutdown) => {}
-        _ = join3(cluster::follow(&client, &pods, &kubelet.listed), repair::run(&pods), file.sync_changes()) => {}
+        _ = join4(cluster::follow(&client, &pods, &kubelet.listed), repair::run(&pods), flows::limit(&pods), file.sync_changes()) => {}
     }
 }
 
@@ -120,7 +122,7 @@ impl Pods {
 
     /// Removes the veth pairs without a pod.
     async fn remove_strays(&mut self) -> Result<(), Failure> {
-        self.cables.remove_strays(self.stored.book.pods()).await?;
+        self.cables.adopt(self.stored.book.pods()).await?;
         self.publish();
         self.reconcile_empty_bridge().await
     }
@@ -135,7 +137,7 @@ impl Pods {
 
     /// Reports the connected pods to the other components.
     fn publish(&self) {
-        self.policy.set_attachments(policy::attachments(&self.stored.book));
+        self.policy.set_attachments(policy::attachments(&self.stored.book, &self.cables));
         let pods = self.stored.book.pods().iter().filter(|pod| !pod.is_outside(&self.stored.networks));
         let addresses = pods.flat_map(|pod| {
             pod.given.iter().map(|given| (given.address.addr(), pod.owner().unwrap_or_default().to_owned()))
@@ -154,14 +156,20 @@ impl Pods {
         let is_reserved = uid.as_ref().is_some_and(|uid| self.stored.book.is_reserved(uid));
         let pod = self.stored.book.give(key.clone(), &self.stored.networks, ports, uid);
         let pod = pod.ok_or_else(|| Failure::new(Failure::UNAVAILABLE, "every pod address is taken"))?;
-        self.publish();
         let connected = async {
             self.save()?;
             let mtu = self.mtu().await?;
             let bridge =
                 self.cables.keep_bridge(self.stored.book.gateways(&self.stored.networks), mtu).await?;
-            let connected = self.cables.plug(&pod, &netns, &bridge).await?;
+            // A pod that has its neighbours on-link would not find one outside the bridge.
+            let is_bridged =
+                needs_bridge(&ThisHost::default()) || !self.stored.book.pods().iter().all(Pod::is_routed);
+            let connected = self.cables.plug(&pod, &netns, &bridge, is_bridged).await?;
+            self.publish();
             self.map_ports(&self.stored.book, &pod.ports)?;
+            if !pod.ports.is_empty() {
+                self.cables.allow_loopback(&pod)?;
+            }
             Ok(connected)
         };
         match connected.await {
@@ -283,8 +291,8 @@ impl Pods {
 /// # Errors
 /// When something could not be removed.
 pub(crate) async fn remove(state_dir: &Path) -> anyhow::Result<()> {
-    let cables = Cables::open(Netns::current()?)?;
-    cables.remove_strays(&[]).await?;
+    let mut cables = Cables::open(Netns::current()?)?;
+    cables.adopt(&[]).await?;
     cables.remove_bridge().await?;
     StateFile::new(state_dir).checkpoint.remove()?;
     match std::fs::remove_file(state_dir.join(SOCKET)) {

@@ -153,8 +153,8 @@ pub(super) fn firewalls(present: &Present<'_>) -> Notice {
         "A machine's firewall also applies to pods and other nodes. They still reach the cluster's own ports and those \
          that pods with hostNetwork declare, and servers reach SSH if the firewall allows it from anywhere.",
         subjects,
-        "To keep a port open to them, allow it in the firewall for the interfaces litek8s0 and litek8s-wg, as with `ufw \
-         allow in on litek8s0 to any port 5432`. The machine's setting `open-port` opens it to everybody.",
+        "To keep a port open to them, allow it in the firewall for the interfaces litek8s+, as with `ufw \
+         allow in on litek8s+ to any port 5432`. The machine's setting `open-port` opens it to everybody.",
     )
 }
 

@@ -175,7 +175,7 @@ fn source_checks_are_passed(cluster: &Cluster) -> Result<()> {
     on_all(
         "echo 1 | tee /proc/sys/net/ipv4/conf/*/rp_filter
          nft 'table inet check { chain raw { type filter hook prerouting priority raw
-             iifname litek8s0 meta l4proto tcp fib saddr . mark . iif oif missing drop; }; }'",
+             iifname \"litek8s*\" iifname != { litek8s-wg, litek8s-gw, litek8s-dns } meta l4proto tcp fib saddr . mark . iif oif missing drop; }; }'",
     )?;
     for uses_mark in [0, 1] {
         on_all(&format!("sysctl net.ipv4.conf.all.src_valid_mark={uses_mark}"))?;

@@ -187,9 +187,7 @@ async fn iptables_and_nftables_pass_pods_and_services_and_nothing_else() -> Resu
     machine.passes_only_ours()?;
     let said = machine.doctor()?;
     ensure!(said.contains("1 of 1 probes") && !said.contains("but not a pod"), "{said}");
-    eventually("the probes' link to go", || {
-        machine.run("[ $(ip -o link show master litek8s0 | wc -l) = 1 ]")
-    })?;
+    eventually("the probes' link to go", || machine.run("[ $(ip -o link | grep -c ' litek8s-[0-9]') = 1 ]"))?;
     machine.run("load_iptables iptables-nft")?;
     machine.await_traffic()?;
     ensure!(machine.run("list_iptables iptables-nft")?.matches("-j LITEK8S").count() == 2);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use crate::rules::{INTERFACES, TCP, UDP};
+use crate::rules::{TCP, UDP};
 use crate::ssh::port_range;
 
 /// Connections to the machine that are allowed.
@@ -44,7 +44,7 @@ impl<'a> Listing<'a> {
     /// Whether the zone has any source, or an interface that is not ours.
     pub(super) fn is_used(self) -> bool {
         !self.field("sources").is_empty()
-            || self.field("interfaces").iter().any(|name| !INTERFACES.contains(name))
+            || self.field("interfaces").iter().any(|name| !name.starts_with("litek8s"))
     }
 
     /// The names of the services that the zone's openings depend on.

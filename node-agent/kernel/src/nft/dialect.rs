@@ -20,7 +20,7 @@ pub const ONLY_SYN_CHAIN: &str = "only-syn";
 /// Like [`ONLY_SYN_CHAIN`], but the rule accepts those segments.
 pub const PAST_SYN_CHAIN: &str = "past-syn";
 
-/// In family `netdev`, a base chain is named by this and its interface.
+/// In family `netdev`, a base chain is named by this and its interface. A slash and further text may follow.
 pub(super) const INGRESS_CHAIN_PREFIX: &str = "from-";
 
 /// The kind of a table.
@@ -30,8 +30,10 @@ pub(super) enum Dialect {
     Plain,
     /// Of family `inet`, with chains that log to this group.
     Logging(u16),
-    /// Of family `bridge`, with the rules of a [`PortGuard`](crate::PortGuard).
+    /// Of family `bridge`, with the rules of a [`PortGuard`](crate::PortGuard) for pods on the bridge.
     Ports,
+    /// Of family `netdev`, with its rules for pods that have their own route.
+    RoutedPorts,
     /// Of family `netdev`, with the rules of a [`FrameForwarder`](crate::FrameForwarder).
     Forwarding,
     /// Of family `bridge`, with the rules of a [`BridgeExemption`](crate::BridgeExemption).
@@ -46,7 +48,7 @@ impl Dialect {
         match self {
             Self::Plain | Self::Logging(_) => INET,
             Self::Ports | Self::Exempting => BRIDGE,
-            Self::Forwarding => NETDEV,
+            Self::RoutedPorts | Self::Forwarding => NETDEV,
             Self::Arp => ARP,
         }
     }
@@ -56,14 +58,14 @@ impl Dialect {
         match self {
             Self::Plain | Self::Logging(_) => "inet",
             Self::Ports | Self::Exempting => "bridge",
-            Self::Forwarding => "netdev",
+            Self::RoutedPorts | Self::Forwarding => "netdev",
             Self::Arp => "arp",
         }
     }
 
     /// The interface that the chain with this name is attached to, in a family that has such chains.
     pub(super) fn device(self, chain: &str) -> Option<&str> {
-        chain.strip_prefix(INGRESS_CHAIN_PREFIX).filter(|_| self.family() == NETDEV)
+        chain.strip_prefix(INGRESS_CHAIN_PREFIX).filter(|_| self.family() == NETDEV)?.split('/').next()
     }
 
     /// The rules of the chain with this name, if they are fixed.
@@ -75,7 +77,8 @@ impl Dialect {
             Self::Logging(group) => {
                 chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])
             }
-            Self::Ports => fixed::port_rules(chain),
+            Self::RoutedPorts if self.device(chain).is_some() => Some(fixed::routed_port_rules()),
+            Self::Ports | Self::RoutedPorts => fixed::port_rules(chain),
             Self::Forwarding => self.device(chain).map(|_| fixed::forwarding_rules()),
             Self::Exempting => Some(fixed::exempting_rules()),
             Self::Arp => Some(vec![fixed::hide_addresses()]),

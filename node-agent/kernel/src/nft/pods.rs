@@ -1,5 +1,6 @@
 //! Writes the two tables of the node's pods, as `litek8s_plan::pods` describes them.
 
+use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
 use ipnet::IpNet;
@@ -26,19 +27,19 @@ impl PodTables {
         Ok(Self { pods: open(PODS_TABLE)?, host_ports: open(HOST_PORTS_TABLE)? })
     }
 
-    /// Masquerades packets that leave the cluster from these pod networks. Without networks the table is removed.
+    /// Masquerades packets that leave the cluster from these pod networks, and drops the new connections of the
+    /// `limited` addresses. Without networks the table is removed.
     ///
     /// # Errors
     /// When the kernel refuses the transaction.
-    pub fn masquerade(&self, networks: &[IpNet], bridge: &str) -> Result<(), KernelError> {
-        converge(&self.pods, pods_table(networks, bridge).as_ref())
+    pub fn masquerade(&self, networks: &[IpNet], limited: &[IpAddr]) -> Result<(), KernelError> {
+        converge(&self.pods, pods_table(networks, limited).as_ref())
     }
 
-    /// Makes these the host ports of the pods on `bridge`, which is a link of `namespace`. Without mappings the table is
-    /// removed.
+    /// Makes these the host ports of the pods. Without mappings the table is removed.
     ///
-    /// Reaching a pod from 127.0.0.1 needs `route_localnet` on the bridge. It is on only while the table keeps pods away
-    /// from the node's loopback addresses.
+    /// Reaching a pod on `bridge` from 127.0.0.1 needs `route_localnet` there. It is on only while the table keeps pods
+    /// away from the node's loopback addresses.
     ///
     /// # Errors
     /// When the kernel refuses the transaction.
@@ -48,7 +49,7 @@ impl PodTables {
         mappings: &[PortMapping],
         bridge: &str,
     ) -> Result<(), KernelError> {
-        let table = host_ports_table(mappings, bridge);
+        let table = host_ports_table(mappings);
         let route_localnet = format!("net/ipv4/conf/{bridge}/route_localnet");
         if table.is_none() && namespace.read_sysctl(&route_localnet).is_ok_and(|value| value.trim() != "0") {
             namespace.write_sysctl(&route_localnet, "0")?;

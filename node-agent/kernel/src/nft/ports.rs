@@ -1,17 +1,19 @@
-//! Binds each pod's addresses to its port of the bridge, in a table of family `bridge`.
+//! Binds each pod's addresses to its link: in a table of family `netdev` for pods that have their own route, and in one
+//! of family `bridge` for pods on the bridge. Each exists only while there are such pods.
 //!
-//! A pod may send only with its own hardware and IP addresses, may claim only those by ARP and neighbour discovery, and
-//! may address only the node. So whatever it sends to a neighbour is routed, and meets the node's other tables. The rules
-//! are fixed (`expression/fixed.rs`); pods are elements of sets.
+//! A pod may send only with its own IP addresses, may claim only those by ARP and neighbour discovery, and may address
+//! only the node. So whatever it sends to a neighbour is routed, and meets the node's other tables. The rules are fixed
+//! (`expression/fixed.rs`); pods are elements of sets.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use litek8s_nft::{Chain, Change, Datum, Family, Field, Hook, Set, Table, diff};
+use nix::net::if_::if_nametoindex;
 
-use super::dialect::Dialect;
+use super::dialect::{Dialect, INGRESS_CHAIN_PREFIX};
 use super::{TableWatch, TableWriter};
-use crate::{KernelError, Netns};
+use crate::{KernelError, Netns, Wiring};
 
 /// Before `br_netfilter` (0), so that a forged packet never reaches connection tracking.
 const PRIORITY: i32 = -300;
@@ -20,7 +22,7 @@ pub(super) mod chain {
     pub(in crate::nft) const PREROUTING: &str = "prerouting";
     pub(in crate::nft) const INPUT: &str = "input";
     pub(in crate::nft) const FORWARD: &str = "forward";
-    pub(in crate::nft) const FROM_POD: &str = "from-pod";
+    pub(in crate::nft) const SOURCES: &str = "sources";
     pub(in crate::nft) const ADVERTISEMENT: &str = "advertisement";
     pub(in crate::nft) const LINK_LOCAL: &str = "link-local";
     pub(in crate::nft) const FORGED: &str = "forged";
@@ -34,11 +36,13 @@ pub(super) mod set {
     pub(in crate::nft) const SOURCES_IPV6: &str = "sources-ipv6";
 }
 
-/// A pod's port of the bridge.
+/// A pod's link to its node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PodPort {
     /// The name of the node's end of the veth pair.
     pub link: String,
+    /// How the node reaches it.
+    pub wiring: Wiring,
     /// The hardware address of the pod's end.
     pub mac: [u8; 6],
     /// The pod's addresses.
@@ -47,86 +51,128 @@ pub struct PodPort {
     pub is_router: bool,
 }
 
-/// The owner of the table. Its calls block, and the table stays when it is dropped.
+/// The owner of both tables. Its calls block, and the tables stay when it is dropped.
 #[derive(Debug)]
 pub struct PortGuard {
+    namespace: Netns,
+    routed: GuardTable,
+    bridged: GuardTable,
+}
+
+impl PortGuard {
+    /// Opens the sockets inside `namespace`, for the tables with this name.
+    ///
+    /// # Errors
+    /// When netlink is not allowed.
+    pub fn open(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
+        let open = |dialect| {
+            let writer = TableWriter::open_as(namespace, name, dialect)?;
+            Ok::<_, KernelError>(GuardTable { writer, name: name.to_owned(), guarded: None })
+        };
+        Ok(Self {
+            namespace: namespace.try_clone()?,
+            routed: open(Dialect::RoutedPorts)?,
+            bridged: open(Dialect::Ports)?,
+        })
+    }
+
+    /// Guards exactly these ports, and returns what had to change.
+    ///
+    /// # Errors
+    /// When the kernel refuses a transaction, as one without `CONFIG_NF_TABLES_NETDEV` does. The other table is still
+    /// written.
+    pub fn guard(&mut self, ports: &[PodPort]) -> Result<Vec<Change>, KernelError> {
+        let (bridged, routed): (BTreeSet<_>, _) =
+            ports.iter().cloned().partition(|port| port.wiring == Wiring::Bridged);
+        let changes =
+            [self.routed.guard(&self.namespace, routed), self.bridged.guard(&self.namespace, bridged)];
+        Ok(changes.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// Makes the next [`guard`](Self::guard) read the tables, after one of the [`watches`](Self::watches) has reported a
+    /// change.
+    pub fn invalidate(&mut self) {
+        (self.routed.guarded, self.bridged.guarded) = (None, None);
+    }
+
+    /// The links that the kernel has as those of routers.
+    ///
+    /// # Errors
+    /// When a set cannot be read.
+    pub fn routers(&mut self) -> Result<Vec<String>, KernelError> {
+        let mut routers = self.routed.writer.elements(set::ROUTERS)?;
+        routers.extend(self.bridged.writer.elements(set::ROUTERS)?);
+        let name = |key| if let Datum::Interface(link) = key { Some(link.to_string()) } else { None };
+        Ok(routers.into_keys().flatten().filter_map(name).collect())
+    }
+
+    /// How many forged packets were dropped since the tables were made.
+    ///
+    /// # Errors
+    /// When the rules cannot be read.
+    pub fn forged_packets(&mut self) -> Result<u64, KernelError> {
+        let counters = [self.routed.writer.counters()?, self.bridged.writer.counters()?];
+        Ok(counters.iter().filter_map(|chains| chains.get(chain::FORGED)).map(|forged| forged.packets).sum())
+    }
+
+    /// Ways to wait for other programs' changes to the tables of the families `netdev` and `bridge`.
+    pub fn watches(&self) -> [TableWatch; 2] {
+        [self.routed.writer.watch(), self.bridged.writer.watch()]
+    }
+}
+
+#[derive(Debug)]
+struct GuardTable {
     writer: TableWriter,
     name: String,
     /// The ports that the kernel has, if that is known.
     guarded: Option<BTreeSet<PodPort>>,
 }
 
-impl PortGuard {
-    /// Opens the sockets inside `namespace`, for the table with this name.
-    ///
-    /// # Errors
-    /// When netlink is not allowed.
-    pub fn open(namespace: &Netns, name: &str) -> Result<Self, KernelError> {
-        let writer = TableWriter::open_as(namespace, name, Dialect::Ports)?;
-        Ok(Self { writer, name: name.to_owned(), guarded: None })
-    }
-
-    /// Guards exactly these ports, and returns what had to change. Without ports the table is removed.
-    ///
-    /// # Errors
-    /// When the kernel refuses the transaction, as one without `CONFIG_NF_TABLES_BRIDGE` does.
-    pub fn guard(&mut self, ports: &[PodPort]) -> Result<Vec<Change>, KernelError> {
-        let table_of = |exists: bool, ports: &[PodPort]| exists.then(|| table(&self.name, ports));
-        if let Some(mut guarded) = self.guarded.take() {
-            // Each element belongs to one port, so the ports that stay are left out of both tables.
-            let (had_table, wanted) = (!guarded.is_empty(), BTreeSet::from_iter(ports));
-            let removed: Vec<_> = guarded.extract_if(.., |port| !wanted.contains(port)).collect();
-            let added: Vec<_> = ports.iter().filter(|port| !guarded.contains(port)).cloned().collect();
-            let changes =
-                diff(table_of(!ports.is_empty(), &added).as_ref(), table_of(had_table, &removed).as_ref());
+impl GuardTable {
+    fn guard(&mut self, namespace: &Netns, mut ports: BTreeSet<PodPort>) -> Result<Vec<Change>, KernelError> {
+        if let Some(guarded) = self.guarded.take() {
+            // Each element and each link's chain belongs to one port, so the ports that stay are left out of both tables.
+            let only_in = |these: &BTreeSet<PodPort>, others: &BTreeSet<PodPort>| {
+                let is_bridged = these.first()?.wiring == Wiring::Bridged;
+                Some(table(&self.name, is_bridged, these.difference(others)))
+            };
+            let changes = diff(only_in(&ports, &guarded).as_ref(), only_in(&guarded, &ports).as_ref());
             if self.writer.apply(&changes).is_ok() {
-                guarded.extend(added);
-                self.guarded = Some(guarded);
+                self.guarded = Some(ports);
                 return Ok(changes);
             }
         }
-        let changes = self.writer.converge(table_of(!ports.is_empty(), ports).as_ref())?;
-        self.guarded = Some(ports.iter().cloned().collect());
+        // A link ends with its pod's namespace. Before Linux 6.16 its chain would then fail the whole transaction.
+        namespace.within(|| {
+            ports.retain(|port| match port.wiring {
+                Wiring::Routed { index } => if_nametoindex(port.link.as_str()) == Ok(index),
+                Wiring::Bridged => true,
+            });
+        })?;
+        let desired = ports.first().map(|first| table(&self.name, first.wiring == Wiring::Bridged, &ports));
+        let changes = self.writer.converge(desired.as_ref())?;
+        self.guarded = Some(ports);
         Ok(changes)
-    }
-
-    /// Makes the next [`guard`](Self::guard) read the table, after [`watch`](Self::watch) has reported a change.
-    pub fn invalidate(&mut self) {
-        self.guarded = None;
-    }
-
-    /// The links that the kernel has as those of routers.
-    ///
-    /// # Errors
-    /// When the set cannot be read.
-    pub fn routers(&mut self) -> Result<Vec<String>, KernelError> {
-        let keys = self.writer.elements(set::ROUTERS)?.into_keys().flatten();
-        Ok(keys
-            .filter_map(|key| if let Datum::Interface(link) = key { Some(link.to_string()) } else { None })
-            .collect())
-    }
-
-    /// How many forged packets were dropped since the table was made.
-    ///
-    /// # Errors
-    /// When the rules cannot be read.
-    pub fn forged_packets(&mut self) -> Result<u64, KernelError> {
-        Ok(self.writer.counters()?.get(chain::FORGED).map_or(0, |counters| counters.packets))
-    }
-
-    /// A way to wait for other programs' changes to the table.
-    pub fn watch(&self) -> TableWatch {
-        self.writer.watch()
     }
 }
 
-fn table(name: &str, ports: &[PodPort]) -> Table {
+fn table<'a>(name: &str, is_bridged: bool, ports: impl IntoIterator<Item = &'a PodPort>) -> Table {
+    let mut table = Table::new(name);
     let (mut all, mut routers) = (Set::new([Field::Interface]), Set::new([Field::Interface]));
     let mut hardware = Set::new([Field::Interface, Field::Hardware]);
     let [mut ipv4, mut ipv6] = Family::ALL.map(|family| Set::new([Field::Interface, Field::Address(family)]));
     for port in ports {
         let link = Datum::interface(&port.link);
-        all.insert([link]);
+        match port.wiring {
+            Wiring::Bridged => all.insert([link]),
+            // The index tells the chain from that of an earlier link with this name, which the kernel has detached.
+            Wiring::Routed { index } => {
+                // `NF_NETDEV_INGRESS` has the number of this hook.
+                let ingress = Chain::filter(Hook::Prerouting, PRIORITY, []);
+                table.chains.insert(format!("{INGRESS_CHAIN_PREFIX}{}/{index}", port.link), ingress);
+            }
+        }
         hardware.insert([link, Datum::Hardware(port.mac)]);
         if port.is_router {
             routers.insert([link]);
@@ -137,19 +183,23 @@ fn table(name: &str, ports: &[PodPort]) -> Table {
         }
     }
     let sets = [
-        (set::PORTS, all),
         (set::ROUTERS, routers),
         (set::HARDWARE, hardware),
         (set::SOURCES_IPV4, ipv4),
         (set::SOURCES_IPV6, ipv6),
     ];
-    // The hooks of family `bridge` have the same numbers as those of `inet`.
-    let hooks =
-        [(chain::PREROUTING, Hook::Prerouting), (chain::INPUT, Hook::Input), (chain::FORWARD, Hook::Forward)];
-    let regular = [chain::FROM_POD, chain::ADVERTISEMENT, chain::LINK_LOCAL, chain::FORGED];
-    let mut table = Table::new(name);
     table.sets.extend(sets.map(|(name, set)| (name.to_owned(), set)));
-    table.chains.extend(hooks.map(|(name, hook)| (name.to_owned(), Chain::filter(hook, PRIORITY, []))));
+    let regular = [chain::SOURCES, chain::ADVERTISEMENT, chain::LINK_LOCAL, chain::FORGED];
     table.chains.extend(regular.map(|name| (name.to_owned(), Chain::default())));
+    if is_bridged {
+        // The hooks of family `bridge` have the same numbers as those of `inet`.
+        let hooks = [
+            (chain::PREROUTING, Hook::Prerouting),
+            (chain::INPUT, Hook::Input),
+            (chain::FORWARD, Hook::Forward),
+        ];
+        table.chains.extend(hooks.map(|(name, hook)| (name.to_owned(), Chain::filter(hook, PRIORITY, []))));
+        table.sets.insert(set::PORTS.to_owned(), all);
+    }
     table
 }

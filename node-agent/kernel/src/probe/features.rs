@@ -223,9 +223,9 @@ pub(super) static FEATURES: [Feature; 21] = [
         trial: Trial::Log,
     },
     Feature {
-        name: "nftables for bridges",
+        name: "nftables for links and bridges",
         modules: "nft_meta_bridge",
-        options: "CONFIG_NF_TABLES_BRIDGE",
+        options: "CONFIG_NF_TABLES_NETDEV, CONFIG_NF_TABLES_BRIDGE",
         needed_by: &[SourceChecks],
         trial: Trial::PortGuard,
     },

@@ -15,11 +15,12 @@ use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, fsopen};
 
 use super::features::Feature;
+use crate::pod_links::LOOPBACK_INDEX;
 use crate::rtnl::Rtnl;
 use crate::wire::NetfilterSocket;
 use crate::{
     FrameForwarder, InboundConnection, KernelError, LOG_CHAIN_PREFIX, Links, Netns, PodPort, PortGuard,
-    PrivateKey, TableWriter, Tun, WireguardDevice, conntrack, socket_buffer,
+    PrivateKey, TableWriter, Tun, WireguardDevice, Wiring, conntrack, socket_buffer,
 };
 
 const TABLE: &str = "litek8s-probe";
@@ -73,9 +74,18 @@ impl Trials {
             (Trial::Chain(chain), Some(table)) => add_chain(table, feature.options, chain()),
             (Trial::Log, Some(table)) => add_chain(table, LOG_CHAIN_PREFIX, Chain::default()),
             (Trial::PortGuard, Some(_)) => {
-                let port =
-                    PodPort { link: "pod".to_owned(), mac: MAC, addresses: Vec::new(), is_router: false };
-                PortGuard::open(namespace, TABLE)?.guard(&[port]).map(drop)
+                let port = |wiring| PodPort {
+                    link: "lo".to_owned(),
+                    wiring,
+                    mac: MAC,
+                    addresses: Vec::new(),
+                    is_router: false,
+                };
+                let mut guard = PortGuard::open(namespace, TABLE)?;
+                let guarded =
+                    guard.guard(&[Wiring::Routed { index: LOOPBACK_INDEX }, Wiring::Bridged].map(port));
+                // The trial of frame forwarding has a table of the same family and name.
+                guarded.and(guard.guard(&[])).map(drop)
             }
             (Trial::FrameForwarder, Some(_)) => forward_frames(namespace),
             (Trial::Conntrack, Some(_)) => {

@@ -45,7 +45,7 @@ async fn a_pod_reaches_its_gateway_through_its_port() {
     node.sh("ip link add br0 up mtu 1400 type bridge && ip addr add 192.0.2.1/24 dev br0");
     let (links, inside) = (Links::open(&node.netns).unwrap(), Links::open(&pod.netns).unwrap());
     let end = PodEnd { namespace: &pod.netns, name: "eth0", mac: Some([2, 0, 0, 0, 0, 7]) };
-    links.add_pod_port("port", &links.get("br0").await.unwrap(), end).await.unwrap();
+    links.add_pod_link("port", &links.get("br0").await.unwrap(), true, end).await.unwrap();
     let (port, eth0) = (links.get("port").await.unwrap(), inside.get("eth0").await.unwrap());
     assert_eq!((port.up, port.mtu, eth0.up, eth0.mtu, eth0.mac), (false, 1400, false, 1400, end.mac));
 

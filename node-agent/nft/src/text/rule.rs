@@ -12,7 +12,8 @@ const STATES: [(u32, &str); 5] = [
     (CtState::NEW.0, "new"),
     (CtState::UNTRACKED.0, "untracked"),
 ];
-const STATUSES: [(u32, &str); 2] = [(CtStatus::SNAT.0, "snat"), (CtStatus::DNAT.0, "dnat")];
+const STATUSES: [(u32, &str); 3] =
+    [(CtStatus::CONFIRMED.0, "confirmed"), (CtStatus::SNAT.0, "snat"), (CtStatus::DNAT.0, "dnat")];
 
 /// The keyword of the family's header.
 fn header(family: Family) -> &'static str {
@@ -75,6 +76,7 @@ impl fmt::Display for Match {
                 write!(f, "{selector} == {mark}")
             }
             Test::Is(selector, datum) => write!(f, "{selector} {is}{datum}"),
+            Test::Prefix(selector, prefix) => write!(f, "{selector} {is}\"{prefix}*\""),
             Test::Member(key, set) => write!(f, "{} {is}@{set}", joined(key)),
             Test::Family(Family::V4) => write!(f, "meta nfproto {is}ipv4"),
             Test::Family(Family::V6) => write!(f, "meta nfproto {is}ipv6"),

@@ -4,7 +4,7 @@
 //! chain ends in `accept`, so the first match decides: a reply on a VIP's connection is not marked again for another
 //! VIP.
 //!
-//! The IPv4 sets and chains always exist. Those of IPv6 exist while the node has an IPv6 VIP, gateway or guarded pod. A
+//! The IPv4 sets and regular chains always exist. Those of IPv6 exist while the node has an IPv6 VIP, gateway or guarded pod. A
 //! rule of one family lets packets of the other pass.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,8 @@ const LOCAL: Base = Base { kind: ChainType::Filter, hook: Hook::Output, priority
 const POSTROUTING: Base = Base { kind: ChainType::Nat, hook: Hook::Postrouting, priority: 90 };
 /// After all source NAT, when packets have the addresses that they leave with.
 const LAST: Base = Base { kind: ChainType::Filter, hook: Hook::Postrouting, priority: 200 };
+const PREROUTING_CHAIN: &str = "filter-prerouting";
+const OUTPUT_CHAIN: &str = "mangle-output";
 pub(super) const LAST_CHAIN: &str = "filter-postrouting";
 
 pub(super) fn table(
@@ -117,6 +119,13 @@ pub(super) fn table(
         let map = names(Family::of(pod)).egress_marks;
         add(&mut table, map, key, Value::Verdict(Verdict::Goto(mark_chain(mark))));
     }
+    // Every packet of the node pays for a filter chain, so a node without VIPs has none that it does not need.
+    if accepted.is_empty() {
+        let is_last_needed = former().next().is_some() || super::guard::pods(facts).next().is_some();
+        table.chains.retain(|name, _| {
+            name != PREROUTING_CHAIN && name != OUTPUT_CHAIN && (name != LAST_CHAIN || is_last_needed)
+        });
+    }
     table
 }
 
@@ -196,8 +205,8 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
     let mut said = vec![Rule::new([Match::output("lo")], [Verdict::Return.into()])];
     said.extend(rules(&output));
     let mut chains = vec![
-        ("filter-prerouting", base(PREROUTING, rules(&prerouting))),
-        ("mangle-output", base(OUTPUT, said)),
+        (PREROUTING_CHAIN, base(PREROUTING, rules(&prerouting))),
+        (OUTPUT_CHAIN, base(OUTPUT, said)),
         ("nat-postrouting", base(POSTROUTING, rules(&snat))),
         (LAST_CHAIN, base(LAST, last)),
         ("exits", Chain::regular(leaving)),

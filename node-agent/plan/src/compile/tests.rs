@@ -55,6 +55,25 @@ fn reasons(facts: &Facts, vip: &str) -> Vec<&'static str> {
 }
 
 #[test]
+fn a_node_without_vips_has_no_chain_that_every_packet_passes() {
+    let filters = |facts: &Facts| {
+        let chains = compile(facts).desired.nft.unwrap().chains.into_iter();
+        let is_filter = |base: litek8s_nft::Base| base.kind != litek8s_nft::ChainType::Nat;
+        Vec::from_iter(chains.filter(|(_, chain)| chain.base.is_some_and(is_filter)).map(|(name, _)| name))
+    };
+    let mut facts = golden_facts();
+    assert_eq!(filters(&facts), ["filter-postrouting", "filter-prerouting", "mangle-output"]);
+    let left = std::mem::take(&mut facts.vips);
+    assert_eq!(filters(&facts), [""; 0]);
+    facts.lately = left.iter().map(Vip::address).collect();
+    assert_eq!(
+        filters(&facts),
+        ["filter-postrouting"],
+        "the replies of a VIP that has just left are dropped"
+    );
+}
+
+#[test]
 fn the_golden_node_is_rendered_byte_for_byte() {
     let desired = compile(&golden_facts()).desired;
     assert_eq!(desired.to_string(), include_str!("../../golden/two-vips.txt"));

@@ -12,7 +12,7 @@ use litek8s_nft::{
     Chain, CtStatus, Family, Field, Hook, Match, Nat, Rule, Selector, Set, Statement, Table, Test, Verdict,
 };
 
-use super::{DEVICE, Lane, MeshGateways, pod_side};
+use super::{LINK_PREFIX, Lane, MeshGateways, pod_side};
 
 /// The name of the table, in family `inet`.
 pub const ROUTED_TABLE: &str = "litek8s-routed";
@@ -27,8 +27,6 @@ pub const LANE_TUNNEL_MARK: u32 = 0x400;
 /// The first and last UDP port of the tunnels: that for the clients of gateways, and that for clients' addresses.
 pub const TUNNEL_PORTS: (u16, u16) = (8474, 8475);
 
-/// The links on which pods' packets arrive.
-const CLUSTER_LINKS: [&str; 6] = ["litek8s0", DEVICE, "lo", "litek8s-vx", "litek8s-gw", "litek8s-dns"];
 /// Before connection tracking, and before the tunnels' own filters.
 const RAW_PRIORITY: i32 = -310;
 /// After the source NAT of tunnels and VIPs, and before that of Services.
@@ -84,7 +82,7 @@ impl RoutedFilter {
     /// The filter as an nftables table.
     pub fn table(&self) -> Table {
         let mut table = Table::new(ROUTED_TABLE);
-        let mut guard = Vec::from(CLUSTER_LINKS.map(|link| accept([Match::input(link)])));
+        let mut guard = vec![accept([Match::input_prefix(LINK_PREFIX)]), accept([Match::input("lo")])];
         for family in Family::ALL {
             let pods = add_set(&mut table, "pods", family, self.pods.iter().copied());
             guard.push(Rule::new([Match::member([Selector::Source(family)], pods)], [goto("from-pods")]));

@@ -130,10 +130,10 @@ async fn ports_that_come_change_and_go_leave_the_table_that_a_full_write_would()
 
 #[tokio::test]
 async fn the_tables_are_taken_over_repaired_and_removed_and_others_stay() {
-    let mut network = Network::new(false);
+    let mut network = Network::new(true);
     let (policies, members) = every_kind();
     let table = compile(&view(policies, members), true).table;
-    let pods = ports(&PODS.map(attachment), |_| false);
+    let pods = network.ports("");
     let write = |dataplane: &mut Dataplane| {
         (dataplane.write(table.clone()).unwrap(), !dataplane.guard.guard(&pods).unwrap().is_empty())
     };
@@ -147,19 +147,27 @@ async fn the_tables_are_taken_over_repaired_and_removed_and_others_stay() {
         .flat_map(|table| table.chains.keys())
         .find(|name| name.starts_with(LOG_CHAIN_PREFIX))
         .unwrap();
-    let [mut inet, mut bridge] = successor.watches();
+    let [mut inet, mut netdev, mut bridge] = successor.watches();
     for damage in [
         "flush chain inet litek8s-policy forward",
         &format!("flush chain inet litek8s-policy {log}"),
         "delete element inet litek8s-policy ingress-ipv4-pods { 10.42.0.2 }",
         "delete table inet litek8s-policy",
-        "insert rule bridge litek8s-policy from-pod accept",
+        "flush chain netdev litek8s-policy from-litek8s-5/105",
+        "delete table netdev litek8s-policy",
+        "insert rule bridge litek8s-policy sources accept",
         "flush set bridge litek8s-policy ports",
         "delete table bridge litek8s-policy",
     ] {
         network.node.sh(&format!("nft '{damage}'"));
         let is_inet = damage.contains("inet");
-        let watch = if is_inet { &mut inet } else { &mut bridge };
+        let watch = if is_inet {
+            &mut inet
+        } else if damage.contains("netdev") {
+            &mut netdev
+        } else {
+            &mut bridge
+        };
         tokio::time::timeout(TIMEOUT, watch.changed()).await.expect(damage);
         for expected in [(is_inet, !is_inet), (false, false)] {
             successor.invalidate();

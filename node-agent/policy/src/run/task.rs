@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, OptionFuture, select_all};
 use litek8s_client::{Backoff, Client, Selector, Subscription};
 use litek8s_crds::VipRoute;
 use litek8s_crds::policy::{FIELD_NODE, NodePolicy, NodeRules};
@@ -110,7 +110,7 @@ impl Task {
         let node = client.node_name();
         let mut parts = client.watch::<NodePolicy>(Selector::all().fields(&format!("{FIELD_NODE}={node}")));
         let mut routes = client.watch::<VipRoute>(Selector::all());
-        let [mut table, mut guard] = lock(&self.dataplane).watches();
+        let mut watches = lock(&self.dataplane).watches();
         let first = attachments.wait_for(Option::is_some).await?.clone();
         self.inputs.attachments = first.unwrap_or_default();
         self.update_orphans(Vec::new()).await?;
@@ -143,7 +143,7 @@ impl Task {
                     self.inputs.is_adopted = false;
                     true
                 }
-                () = async { tokio::select! { () = table.changed() => {}, () = guard.changed() => {} } } => {
+                () = select_all(watches.iter_mut().map(|table| table.changed().boxed())).map(drop) => {
                     (self.inputs.is_touched, self.inputs.is_adopted) = (true, false);
                     true
                 }
@@ -296,7 +296,7 @@ impl Task {
         Ok(())
     }
 
-    /// Pods start although their ports cannot be guarded: a kernel without tables of family `bridge` ran them before.
+    /// Pods start although their ports cannot be guarded: tables of the families `netdev` and `bridge` are optional.
     fn report(&mut self, unguarded: Option<KernelError>) {
         let refused = self.refused.as_ref().map(|error| format!("failed to write network policies: {error}"));
         let failure = refused.or(unguarded.map(|error| format!("failed to guard the pods' ports: {error}")));

@@ -1,29 +1,23 @@
 //! The rules that keep other networks from cluster IPs, and from frontends that admit only some clients.
 
 use ipnet::IpNet;
-use litek8s_kernel::DNS_DEVICE;
 use litek8s_nft::{Chain, Family, Match, Rule, Selector, Table, Verdict};
-use litek8s_plan::mesh::DEVICE;
+use litek8s_plan::mesh::LINK_PREFIX;
 
-use super::layout::{CLUSTER_IPS, GATEWAY_LINK, name};
+use super::layout::{CLUSTER_IPS, name};
 use crate::frontend::Sources;
-
-/// The bridge of the node's pods.
-const BRIDGE: &str = "litek8s0";
-/// The cluster is known by its links, because a neighbour can send from a pod's address.
-const CLUSTER_LINKS: [&str; 4] = [BRIDGE, DEVICE, GATEWAY_LINK, DNS_DEVICE];
+use crate::tunnel::LINK;
 
 /// The chain that drops new connections, except those of these clients.
 pub(super) fn admit(sources: &Sources) -> Chain {
-    let mut admitted = Vec::new();
-    for link in CLUSTER_LINKS {
-        match &sources.in_cluster {
-            None => admitted.push(vec![Match::input(link)]),
-            Some(networks) => {
-                admitted.extend(networks.iter().map(|net| vec![Match::input(link), Match::source(*net)]))
-            }
+    // The cluster is known by its links, because a neighbour can send from a pod's address. One tunnel has outside clients.
+    let in_cluster = vec![Match::input_prefix(LINK_PREFIX), !Match::input(LINK)];
+    let mut admitted = match &sources.in_cluster {
+        None => vec![in_cluster],
+        Some(networks) => {
+            networks.iter().map(|net| [&in_cluster[..], &[Match::source(*net)]].concat()).collect()
         }
-    }
+    };
     admitted.extend(sources.networks.iter().map(|net| vec![Match::source(*net)]));
     let rules = admitted.into_iter().map(|client| Rule::new(client, [Verdict::Return.into()]));
     Chain::regular(rules.chain([Rule::always(Verdict::Drop)]))

@@ -11,7 +11,7 @@ use litek8s_nft::{
     Chain, CtStatus, Datum, Family, Field, Hook, Match, Nat, Reject, Rule, Selector, Set, Statement, Table,
     Test, Verdict, protocol,
 };
-use litek8s_plan::mesh::{DEVICE, pod_side};
+use litek8s_plan::mesh::{DEVICE, LINK_PREFIX, pod_side};
 
 use crate::frontend::Address;
 use crate::inputs::Protocol;
@@ -300,10 +300,14 @@ fn node_ports(table: &mut Table, family: Family, pods: Option<IpNet>) {
 fn source_nat(table: &mut Table, family: Family, pods: Option<IpNet>) {
     let (source, destination) = (Selector::Source(family), Selector::Destination(family));
     let masquerade = Statement::Masquerade { fully_random: true };
-    let mut rules = vec![
-        Rule::new([Match::output("lo")], [Verdict::Accept.into()]),
-        Rule::new([Match::member([source, destination], name(HAIRPINS, family))], [masquerade.clone()]),
-    ];
+    let mut rules = vec![Rule::new([Match::output("lo")], [Verdict::Accept.into()])];
+    let is_hairpin = Match::member([source, destination], name(HAIRPINS, family));
+    // The link of a pod with its own route has no address that `masquerade` could take.
+    rules.extend(pods.map(|pods| {
+        let gateway = Statement::Snat { to: Nat::Address(pod_side(pods)), fully_random: true };
+        Rule::new([is_hairpin.clone(), Match::output_prefix(LINK_PREFIX)], [gateway])
+    }));
+    rules.push(Rule::new([is_hairpin], [masquerade.clone()]));
     if let Some(pods) = pods {
         rules.push(Rule::new([Match::source(pods)], [Verdict::Accept.into()]));
         // `masquerade` might take the device's probe address, which relays do not carry.

@@ -6,15 +6,15 @@ use tokio::sync::Mutex;
 
 use super::Pods;
 use crate::pods::book::Book;
-use crate::pods::cables::{host_end, mac};
+use crate::pods::cables::{Cables, host_end, mac};
 use crate::pods::protocol::{Answer, Attachment, Failure};
 
 /// The connected pods of a book.
-pub(super) fn attachments(book: &Book) -> Vec<litek8s_policy::Attachment> {
+pub(super) fn attachments(book: &Book, cables: &Cables) -> Vec<litek8s_policy::Attachment> {
     let attachments = book.pods().iter().filter_map(|pod| {
         Some(litek8s_policy::Attachment {
-            // The agent's own kubelet never had pods with their neighbours on-link.
-            is_routed: pod.routed || pod.key.kubelet_uid().is_some(),
+            is_routed: pod.is_routed(),
+            wiring: cables.wiring(pod),
             uid: pod.owner().map(str::to_owned),
             link: host_end(pod),
             mac: mac(pod.given.first()?.address.addr()),

@@ -27,7 +27,7 @@ pub(super) async fn run(pods: &Mutex<Pods>) {
 }
 
 impl Pods {
-    fn repair_tables(&self) -> Result<(), KernelError> {
+    pub(super) fn repair_tables(&self) -> Result<(), KernelError> {
         if self.stored.book.pods().is_empty() {
             return Ok(());
         }

@@ -50,6 +50,7 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
     let (mut arrivals, mut leaving, cluster) = (Vec::new(), Vec::new(), facts.cluster());
     let has_detected = vips.iter().any(|(vip, _)| vip.detected);
     let mut to_router = Vec::new();
+    let mut is_for_each_packet = false;
     for family in Family::ALL {
         let mut chains = Set::verdict_map([Field::Address(family)]);
         let mut marks = chains.clone();
@@ -63,6 +64,7 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
                 table.chains.insert(chain.clone(), Chain::regular([Rule::always(set_mark)]));
                 marks.put([Datum::from(vip.address())], Verdict::Goto(chain));
             }
+            is_for_each_packet |= rules.iter().any(|rule| !rule.matches.contains(&is_new()));
             if !rules.is_empty() {
                 let chain = format!("to-{mark:08x}");
                 table.chains.insert(chain.clone(), Chain::regular(rules));
@@ -103,14 +105,25 @@ pub(super) fn table(facts: &Facts, vips: &[(&Vip, u32)], routers: &RouterStates)
     }
     let mut output = Chain::filter(Hook::Output, OUTPUT_PRIORITY, replies.clone());
     output.base.iter_mut().for_each(|base| base.kind = ChainType::Route);
+    // Every packet of the node pays for a filter chain. One of type `nat` sees only the first of each connection.
+    let arrivals = if is_for_each_packet {
+        ("arrivals", Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, arrivals))
+    } else {
+        ("first-arrivals", Chain::nat(Hook::Prerouting, ARRIVAL_PRIORITY, arrivals))
+    };
     let chains = [
-        ("arrivals", Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, arrivals)),
+        arrivals,
         ("replies-prerouting", Chain::filter(Hook::Prerouting, PREROUTING_PRIORITY, replies)),
         ("replies-output", output),
+    ];
+    let unmarking = [
         ("unmark-postrouting", Chain::filter(Hook::Postrouting, UNMARK_PRIORITY, leaving)),
         ("unmark-input", Chain::filter(Hook::Input, UNMARK_PRIORITY, [Rule::always(unmark())])),
     ];
-    table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
+    // Otherwise no packet that stays in the cluster has a mark.
+    let unmarking =
+        unmarking.into_iter().filter(|_| is_for_each_packet || has_direct || has_ipvs || has_strict);
+    table.chains.extend(chains.into_iter().chain(unmarking).map(|(name, chain)| (name.to_owned(), chain)));
     Some(table)
 }
 
@@ -120,7 +133,7 @@ fn from_vpns(facts: &Facts, vip: &Vip) -> Vec<Rule> {
     let vpns = facts.interfaces.keys().filter(is_vpn).filter(|name| **name != vip.interface);
     let remember = || [Statement::SetCtMark { mask: ARRIVAL, value: FROM_VPN }];
     vpns.filter(|_| !vip.source_cidrs.is_empty())
-        .map(|name| Rule::new([Match::input(name), Test::CtState(CtState::NEW).into()], remember()))
+        .map(|name| Rule::new([Match::input(name), is_new()], remember()))
         .collect()
 }
 
@@ -147,14 +160,14 @@ fn from_neighbours(facts: &Facts, vip: &Vip, routers: &RouterStates) -> Vec<Rule
 /// client counts as the router's unless the node's own routes lead back to the same link.
 fn from_router(facts: &Facts, vip: &Vip, mark: u32, routers: &RouterStates) -> Vec<Rule> {
     let Some(mac) = router_mac(vip, routers) else { return Vec::new() };
-    let (is_new, arrived_here) = (Match::from(Test::CtState(CtState::NEW)), Match::input(&vip.interface));
+    let arrived_here = Match::input(&vip.interface);
     let remember = || [Statement::SetCtMark { mask: ARRIVAL, value: FROM_ROUTER }];
-    let mut rules = vec![Rule::new([is_new.clone(), sent_by(mac)], remember())];
+    let mut rules = vec![Rule::new([is_new(), sent_by(mac)], remember())];
     let mut senders = vec![vec![arrived_here.clone(), sent_by(mac)]];
     if is_virtual(mac) {
         let is_remote = !Match::source(vip.virtual_cidr.trunc());
         let sender = vec![arrived_here, is_remote, !Match::from(Test::ReversePath)];
-        rules.push(Rule::new([is_new].into_iter().chain(sender.clone()), remember()));
+        rules.push(Rule::new([is_new()].into_iter().chain(sender.clone()), remember()));
         senders.push(sender);
     }
     if facts.interfaces.get(&vip.interface).is_some_and(|link| vip.uses_src_valid_mark(link)) {
@@ -198,6 +211,10 @@ fn for_strict_filter(table: &mut Table, facts: &Facts, vip: &Vip, mark: u32) -> 
         table.sets.insert(name, network_set(Family::V4, &clients));
     }
     Some(Rule::new(matches, [Statement::SetMark { mask: facts.mask, value: mark }]))
+}
+
+fn is_new() -> Match {
+    Test::CtState(CtState::NEW).into()
 }
 
 fn arrived(way: u32) -> Match {

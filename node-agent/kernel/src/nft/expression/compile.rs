@@ -30,6 +30,7 @@ impl Program {
                 self.load(&[*selector]);
                 self.compare(*datum, negated);
             }
+            Test::Prefix(selector, prefix) => self.test(origin(*selector), prefix.as_bytes(), negated),
             Test::Member(key, set) => {
                 self.load(key);
                 self.push(Expression::Member { key: 0, set: set.clone(), negated });

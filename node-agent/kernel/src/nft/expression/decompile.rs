@@ -175,6 +175,12 @@ impl Machine {
                     negated,
                 )
             }
+            (Held::Loaded(origin), Some(prefix))
+                if prefix.len() < libc::IFNAMSIZ
+                    && let Some(link) = selector(*origin).filter(|one| one.field() == Field::Interface) =>
+            {
+                self.condition(&[], Test::Prefix(link, str::from_utf8(prefix).ok()?.to_owned()), negated)
+            }
             _ => {
                 let selector = column(&held)?;
                 self.condition(

@@ -1,5 +1,5 @@
 //! The rules that the model cannot express, as programs: those that log, clamp the segment size, test TCP's flags, forward
-//! frames, filter ARP, and guard the pods' bridge ports.
+//! frames, filter ARP, and guard the pods' links.
 
 use litek8s_nft::{Family, Field, Selector, Verdict, protocol};
 
@@ -14,7 +14,7 @@ const ETHER_TYPE: Origin = Origin::Meta(1);
 const IPV4: [u8; 2] = [0x08, 0x00];
 const ARP: [u8; 2] = [0x08, 0x06];
 const IPV6: [u8; 2] = [0x86, 0xdd];
-/// `meta pkttype`, and `PACKET_OTHERHOST`: a unicast frame that is not addressed to the bridge.
+/// `meta pkttype`, and `PACKET_OTHERHOST`: a unicast frame that is not addressed to the node.
 const PACKET_TYPE: Origin = Origin::Meta(19);
 const OTHER_HOST: [u8; 1] = [3];
 const HARDWARE_DESTINATION: Origin = Origin::Payload(LINK_HEADER, 0, 6);
@@ -125,7 +125,20 @@ pub(in crate::nft) fn log(group: u16, chain: &str) -> Program {
     ])
 }
 
-/// The rules of a chain of the [`PortGuard`](crate::PortGuard).
+/// The rules of the [`PortGuard`](crate::PortGuard) at the ingress of a routed pod's link. The first decides about
+/// almost every packet.
+pub(in crate::nft) fn routed_port_rules() -> Vec<Program> {
+    vec![
+        rule()
+            .is(ETHER_TYPE, &IPV4)
+            .port_has(origin(Selector::Source(Family::V4)), set::SOURCES_IPV4)
+            .accept(),
+        rule().port_has(origin(Selector::HardwareSource), set::HARDWARE).goto(chain::SOURCES),
+        rule().goto(chain::FORGED),
+    ]
+}
+
+/// The rules of another chain of the [`PortGuard`](crate::PortGuard).
 pub(in crate::nft) fn port_rules(name: &str) -> Option<Vec<Program>> {
     let (source4, source6) = (origin(Selector::Source(Family::V4)), origin(Selector::Source(Family::V6)));
     let forged = || rule().goto(chain::FORGED);
@@ -137,13 +150,13 @@ pub(in crate::nft) fn port_rules(name: &str) -> Option<Vec<Program>> {
             rule()
                 .port_in(set::PORTS)
                 .port_has(origin(Selector::HardwareSource), set::HARDWARE)
-                .goto(chain::FROM_POD),
+                .goto(chain::SOURCES),
             rule().port_in(set::PORTS).goto(chain::FORGED),
         ],
         chain::INPUT => vec![rule().port_in(set::PORTS).masked(HARDWARE_DESTINATION, BRIDGE_GROUP).drop()],
         // What still passes between ports is unicast that `br_netfilter` has translated to another pod.
         chain::FORWARD => vec![rule().port_in(set::PORTS).masked(HARDWARE_DESTINATION, MULTICAST).drop()],
-        chain::FROM_POD => {
+        chain::SOURCES => {
             let mut rules = vec![
                 rule().is(PACKET_TYPE, &OTHER_HOST).goto(chain::FORGED),
                 rule().is(ETHER_TYPE, &IPV4).port_has(source4, set::SOURCES_IPV4).accept(),

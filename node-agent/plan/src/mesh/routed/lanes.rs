@@ -30,8 +30,6 @@ const AFTER_FIREWALL: i32 = 100;
 /// The ICMP types of echo requests and replies.
 const PROBE_TYPES: [(Family, u8); 4] =
     [(Family::V4, 8), (Family::V4, 0), (Family::V6, 128), (Family::V6, 129)];
-/// `IPS_CONFIRMED`: the connection's first packet has passed.
-const CONFIRMED: CtStatus = CtStatus(0x8);
 
 const ACCEPT: Statement = Statement::Verdict(Verdict::Accept);
 const SET_ROUTED: Statement = Statement::SetCtMark { mask: ROUTED_MARK, value: ROUTED_MARK };
@@ -73,8 +71,10 @@ fn fixed_chains(table: &mut Table, filter: &RoutedFilter) {
     let own_addresses = filter.own.iter().flat_map(|own| [pod_side(*own), probe_address(*own)]);
     let to_node = own_addresses.map(|address| Rule::new([Match::destination(address)], [goto("to-node")]));
     let probes = PROBE_TYPES.map(|(family, number)| accept([Test::IcmpType(family, number).into()]));
-    let not_first =
-        [Test::CtStatus(CONFIRMED).into(), Test::CtState(CtState::INVALID | CtState::UNTRACKED).into()];
+    let not_first = [
+        Test::CtStatus(CtStatus::CONFIRMED).into(),
+        Test::CtState(CtState::INVALID | CtState::UNTRACKED).into(),
+    ];
     let chains = [
         ("from-lan", Chain::regular(to_node)),
         ("to-node", Chain::regular(probes)),

@@ -1,7 +1,7 @@
-//! A node with its pods on a bridge, and one host that stands for everything else, in namespaces of their own.
+//! A node with its pods, and one host that stands for everything else, in namespaces of their own.
 //!
 //! ```text
-//! outside 192.168.0.254 ── .1 node 10.42.0.1 ── bridge ── pods 10.42.0.2 … 10.42.0.5
+//! outside 192.168.0.254 ── .1 node 10.42.0.1 ── routes or bridge ── pods 10.42.0.2 … 10.42.0.5
 //! ```
 
 use std::net::IpAddr;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use litek8s_kernel::Netns;
+use litek8s_kernel::{Netns, PodPort, Wiring};
 
 use super::probe::Prober;
-use crate::attachment::ports;
+use crate::attachment::{Attachment, ports};
 use crate::compile::{DropSites, compile};
 use crate::dataplane::Dataplane;
 use crate::fixtures::{PODS, attachment, ip};
@@ -21,6 +21,8 @@ use crate::view::{Flow, View};
 /// The time limit for a packet that must come.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const NODE: [&str; 2] = ["192.168.0.1", "fd68::1"];
+pub(super) const GATEWAY_ENTRIES: &str =
+    "for gateway in 10.42.0.1 fd42::1; do ip neigh replace $gateway lladdr 0a:58:0a:2a:00:01 dev eth0; done";
 
 /// A namespace that is removed when this is dropped.
 pub(super) struct Host(pub(super) Netns);
@@ -73,13 +75,19 @@ pub(super) struct Network {
     pub(super) node: Host,
     pub(super) outside: Host,
     pods: [Host; PODS.len()],
+    attachments: [Attachment; PODS.len()],
     pub(super) dataplane: Dataplane,
 }
 
 impl Network {
-    /// The pods' ports are guarded. `br_netfilter` says whether bridged packets pass the hooks of IP, where the kernel
-    /// has that module.
+    /// With `br_netfilter`, which only matters there, all pods but one are on the bridge, as after an upgrade.
     pub(super) fn new(br_netfilter: bool) -> Self {
+        Self::with_bridged(if br_netfilter { &[2, 3, 4] } else { &[] }, br_netfilter)
+    }
+
+    /// The other pods have their own routes, and all are guarded. `br_netfilter` says whether bridged packets pass the
+    /// hooks of IP, where the kernel has that module.
+    pub(super) fn with_bridged(bridged: &[u8], br_netfilter: bool) -> Self {
         let (node, outside) = (Host::new(), Host::new());
         node.0.write_sysctl("net/ipv4/ip_forward", "1").unwrap();
         node.0.write_sysctl("net/ipv6/conf/all/forwarding", "1").unwrap();
@@ -103,17 +111,27 @@ impl Network {
              ip route add default via 192.168.0.1; ip -6 route add default via fe80::1 dev eth0");
         let pods = PODS.map(|number| {
             let pod = Host::new();
-            node.sh(&format!(
-                "ip link add litek8s-{number} up master litek8s0 type veth peer name eth0 netns {}
-                 ip link set litek8s-{number} type bridge_slave hairpin on",
-                pod.0.name()
-            ));
+            let (link, peer) = (format!("litek8s-{number}"), format!("type veth peer name eth0 netns {}", pod.0.name()));
+            node.sh(&if bridged.contains(&number) {
+                format!("ip link add {link} up master litek8s0 {peer}; ip link set {link} type bridge_slave hairpin on")
+            } else {
+                format!(
+                    "ip link add {link} index 10{number} address 0a:58:0a:2a:00:01 up {peer}
+                     for net in 10.42.0. fd42::; do
+                         ip route add ${{net}}{number} dev {link} src ${{net}}1
+                         ip neigh add ${{net}}{number} lladdr 0a:58:0a:2a:00:0{number} dev {link}
+                     done"
+                )
+            });
             pod.sh(&format!(
                 "ip link set eth0 address 0a:58:0a:2a:00:0{number} up
                  ip addr add 10.42.0.{number}/24 dev eth0 noprefixroute
                  ip addr add fd42::{number}/64 dev eth0 noprefixroute
                  for gateway in 10.42.0.1 fd42::1; do ip route add $gateway dev eth0; ip route add default via $gateway; done"
             ));
+            if !bridged.contains(&number) {
+                pod.sh(GATEWAY_ENTRIES);
+            }
             pod
         });
         outside.await_local("fe80::fe");
@@ -124,8 +142,16 @@ impl Network {
             pod.await_local(&format!("fd42::{number}"));
         }
         let mut dataplane = Dataplane::open(&node.0).unwrap();
-        dataplane.guard.guard(&ports(&PODS.map(attachment), |_| false)).unwrap();
-        let network = Self { node, outside, pods, dataplane };
+        let attachments = PODS.map(|pod| {
+            let routed = attachment(pod);
+            if bridged.contains(&pod) {
+                Attachment { wiring: Some(Wiring::Bridged), ..routed }
+            } else {
+                routed
+            }
+        });
+        dataplane.guard.guard(&ports(&attachments, |_| false)).unwrap();
+        let network = Self { node, outside, pods, attachments, dataplane };
         // Links take a moment to carry packets, and silence before that would prove nothing.
         let addresses = PODS.into_iter().flat_map(|pod| attachment(pod).addresses);
         let flows = addresses.map(|client| Flow {
@@ -137,6 +163,11 @@ impl Network {
         // Connections are tracked before any policy, as they are for the masquerading of a real node.
         network.node.sh("nft 'add table inet other; add chain inet other tracked; add rule inet other tracked ct state new'");
         network
+    }
+
+    /// The ports of all pods, of which that with the link `router` is one.
+    pub(super) fn ports(&self, router: &str) -> Vec<PodPort> {
+        ports(&self.attachments, |pod| pod.link == router)
     }
 
     pub(super) fn pod(&self, number: u8) -> &Host {
