@@ -42,6 +42,7 @@ CHAPTERS = {
     ],
     "Networking": [
         ("Throughput", "pods/trusted_lan.py", "trusted-lan"),
+        ("The cost of a packet", "pods/packets.py", "packets"),
         ("The mesh", "src/scenario/mesh.rs", "mesh"),
         ("Services and DNS", "pods/services.py", "services"),
         ("Virtual IPs", "src/scenario/vip.rs", "vip"),

@@ -24,6 +24,7 @@ declare -A programs=(
     [names]=bench/pods/names.py
     [notifications]=bench/endurance/notifications.py
     [outages]=bench/outages/outages.py
+    [packets]=bench/pods/packets.py
     [pods]=bench/pods/run.py
     [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py
