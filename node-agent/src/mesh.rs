@@ -80,9 +80,9 @@ pub(crate) struct Means {
     pub(crate) state_dir: PathBuf,
     /// Gets what the probes show about each peer.
     pub(crate) results: watch::Sender<MeshProbes>,
-    /// Gets the servers that only TLS would reach, and has the connection to one of them.
+    /// Gets the servers that only TLS would reach, and has the connections to them.
     pub(crate) tls_wanted: watch::Sender<tls::Wanted>,
-    pub(crate) tls_link: watch::Receiver<tls::Link>,
+    pub(crate) tls_links: watch::Receiver<tls::Links>,
 }
 
 /// Keeps the node in the mesh until `shutdown`. Failures are reported in the Node object, and the start is repeated. A

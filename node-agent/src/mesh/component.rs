@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use litek8s_client::{Client, Session, Subscription};
 use litek8s_plan::VipPorts;
 use litek8s_plan::mesh::MeshGateways;
-use tokio::sync::{OnceCell, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::members::{Heard, Seen};
@@ -45,8 +45,8 @@ impl Mesh {
         let metrics = MeshMetrics::new(&context.metrics);
         let standalone = context.mode == Mode::Standalone;
         let (servers_tx, servers_rx) = watch::channel(BTreeSet::new());
-        let ((tls_wanted, wanted), (link, tls_link)) =
-            (watch::channel(Default::default()), watch::channel(None));
+        let ((tls_wanted, wanted), (links, tls_links)) =
+            (watch::channel(Default::default()), watch::channel(Default::default()));
         let means = Means {
             node: client.node_name().to_owned(),
             addresses: context.addresses.clone(),
@@ -61,15 +61,9 @@ impl Mesh {
             state_dir: options.state_dir.clone(),
             results: context.probes.mesh.clone(),
             tls_wanted,
-            tls_link,
+            tls_links,
         };
-        let tls = TlsRelay {
-            node: means.node.clone(),
-            wireguard_port: means.port,
-            wanted,
-            link,
-            socket: OnceCell::new(),
-        };
+        let tls = TlsRelay { wireguard_port: means.port, wanted, links };
         let mesh =
             Self { means, metrics, client: client.clone(), tls, servers: standalone.then_some(servers_tx) };
         options.mesh.unwrap_or(standalone).then_some(mesh)
@@ -91,15 +85,15 @@ impl Component for Mesh {
                 if let Some(servers) = &servers {
                     servers.send_replace(session.server_addresses().borrow().clone());
                 }
-                let (client, tls, nodes, says) =
-                    (&client, &tls, forward(nodes.resubscribe(), &nodes_tx), says_rx.clone());
+                let (client, nodes, says) =
+                    (&client, forward(nodes.resubscribe(), &nodes_tx), says_rx.clone());
                 async move {
-                    tokio::join!(nodes, say::keep(client, &session, says), tls.keep(&session));
+                    tokio::join!(nodes, say::keep(client, &session, says));
                 }
             });
             tokio::select! {
                 () = super::run(means, nodes_rx, says_tx, metrics, shutdown) => {}
-                () = sessions => {}
+                _ = futures::future::join(sessions, tls.keep(&client)) => {}
             }
             Ok(())
         })

@@ -78,7 +78,7 @@ impl<'a> Owner<'a> {
     }
 
     pub(super) async fn run(mut self, heard: &mut mpsc::Receiver<Heard>, shutdown: &CancellationToken) {
-        let Means { mut addresses, mut gateways, mut vips, mut tls_link, .. } = self.means.clone();
+        let Means { mut addresses, mut gateways, mut vips, mut tls_links, .. } = self.means.clone();
         let mut mapped = self.mapping.port.clone();
         let (mut resolved, mut filter) = (self.resolver.found.clone(), self.ground.overlay.watch_filter());
         self.update(Event::Addresses(addresses.borrow_and_update().clone()));
@@ -101,7 +101,7 @@ impl<'a> Owner<'a> {
                 Ok(()) = addresses.changed() => Some(Event::Addresses(addresses.borrow_and_update().clone())),
                 Ok(()) = vips.changed() => Some(Event::Vips(vips.borrow_and_update().clone())),
                 Ok(()) = mapped.changed() => Some(Event::Mapped(*mapped.borrow_and_update())),
-                Ok(()) = tls_link.changed() => Some(Event::TlsLink(tls_link.borrow_and_update().clone())),
+                Ok(()) = tls_links.changed() => Some(Event::TlsLinks(tls_links.borrow_and_update().clone())),
                 Ok(()) = resolved.changed() => {
                     self.next_full_pass = Instant::now();
                     None

@@ -80,8 +80,8 @@ pub(super) enum Event {
     Scouted(NatClass, BTreeSet<SocketAddr>),
     Found(Found),
     Answered(Answer),
-    /// The server's node and the endpoint of the open TLS connection.
-    TlsLink(Option<(String, SocketAddr)>),
+    /// The server's node and the endpoint of each open TLS connection.
+    TlsLinks(super::tls::Links),
     FirewallDrops(FirewallDrops),
     /// The result of applying the plan.
     Applied(Result<(), String>),
@@ -189,7 +189,7 @@ impl State {
             Event::Answered((from, number)) => {
                 self.navigate(|navigator| navigator.answered(now, from, number))
             }
-            Event::TlsLink(link) => self.navigate(|navigator| navigator.set_tls_link(now, link)),
+            Event::TlsLinks(links) => self.navigate(|navigator| navigator.set_tls_links(now, links)),
             Event::FirewallDrops(drops) => self.navigate(|navigator| navigator.set_firewall_drops(drops)),
             Event::Applied(result) => self.health.applied(result, at),
             Event::Disturbed => self.navigate(Navigator::again),

@@ -183,8 +183,8 @@ impl Agent {
         self.navigator.tls_servers().iter().map(|server| id(server)).collect()
     }
 
-    pub(crate) fn set_tls_link(&mut self, now: u64, link: Option<(usize, SocketAddrV4)>) {
-        self.navigator.set_tls_link(now, link.map(|(server, at)| (name(server), at.into())));
+    pub(crate) fn set_tls_links(&mut self, now: u64, links: impl Iterator<Item = (usize, SocketAddrV4)>) {
+        self.navigator.set_tls_links(now, links.map(|(server, at)| (name(server), at.into())).collect());
     }
 
     /// Reports that a peer has answered a question outside the tunnel.

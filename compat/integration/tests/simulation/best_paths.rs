@@ -161,6 +161,37 @@ fn a_node_without_udp_is_relayed_over_tls_and_returns_without_a_pause() {
 }
 
 #[test]
+fn a_node_without_udp_leaves_a_dead_or_cut_off_server_with_and_without_the_api() {
+    for seed in 0..8 {
+        let (is_dead, is_away) = (seed % 2 == 0, seed % 4 < 2);
+        let mut world = homes(seed, &[EASY, EASY]);
+        (0..2).for_each(|_| world.add(true, None));
+        [0, 3, 4].into_iter().for_each(|id| world.label(id, "server", true));
+        world.lines[1].blocks_udp = true;
+        wait(&mut world, 30_000 + 350 * seed);
+        let used: usize = world.route(1, 2).strip_prefix("via n").unwrap().parse().unwrap();
+        let others = Vec::from_iter([0, 2, 3, 4].into_iter().filter(|id| *id != used));
+        assert!(
+            others.iter().all(|id| world.route(1, *id) == world.route(1, 2)),
+            "seed {seed}: one connection"
+        );
+
+        world.away = is_away;
+        if is_dead {
+            world.starts[used] = u64::MAX;
+        } else {
+            others.iter().for_each(|id| world.fault(used, *id, Some(Fault::Cut)));
+        }
+        world.run(world.now + 20_000, |world| {
+            for way in others.iter().flat_map(|id| [(1, *id), (*id, 1)]) {
+                let pause = world.now - world.arrived[&way];
+                assert!(pause <= 5000, "seed {seed}: {way:?} at {}", world.now);
+            }
+        });
+    }
+}
+
+#[test]
 fn an_outage_of_the_line_does_not_end_on_tls() {
     for (seed, duration) in (0..).zip([3000, 8000, 20_000, 35_000]) {
         let mut world = neighbours(seed);

@@ -145,8 +145,8 @@ pub(crate) struct Line {
     pub(crate) overhead: u64,
     /// Whether it carries only TCP.
     pub(crate) blocks_udp: bool,
-    /// The server to which the node has a TLS connection, and when the latest message through one arrives.
-    tls: Option<usize>,
+    /// The servers to which the node has a TLS connection, and when the latest message through one arrives.
+    tls: Vec<usize>,
     tunnelled: u64,
     /// When the latest write and the latest watch event arrive. TCP keeps their order.
     written: u64,

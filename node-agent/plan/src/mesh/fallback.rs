@@ -33,6 +33,8 @@ pub(super) enum Fallback {
     Direct { trial_ends: u64 },
     /// A relay instead of a failed direct path.
     Relay(Arc<str>),
+    /// Another server instead of the controller's relay, which one end reaches only over TLS.
+    Spare { relay: Arc<str>, trial_ends: u64 },
 }
 
 impl Fallback {
@@ -43,7 +45,7 @@ impl Fallback {
         match self {
             Self::None { .. } => None,
             Self::Kept { .. } | Self::Direct { .. } => Some(Route::Direct),
-            Self::Relay(relay) => Some(Route::Via(relay.clone())),
+            Self::Relay(relay) | Self::Spare { relay, .. } => Some(Route::Via(relay.clone())),
         }
     }
 
@@ -66,13 +68,15 @@ impl Fallback {
         }
     }
 
-    /// The state after the latest probes. `common_relay` finds a relay that both ends reach.
+    /// The state after the latest probes. `common_relay` finds a relay that both ends reach, and `spare_relays` the
+    /// candidates to replace a relay over TLS.
     pub(super) fn next(
         &self,
         now: u64,
         path: &Path,
         delivery: &Delivery,
         common_relay: impl FnOnce() -> Option<Arc<str>>,
+        spare_relays: impl FnOnce() -> Vec<Arc<str>>,
     ) -> Self {
         let failing = delivery.works != Some(true) && delivery.losses > 0;
         let direct = path.state() == PathState::Direct;
@@ -84,6 +88,10 @@ impl Fallback {
                 {
                     Self::Direct { trial_ends: now + TRIAL + delay }
                 }
+                Route::Via(_) if !direct && now >= next_trial => match spare_relays().into_iter().next() {
+                    Some(relay) => Self::Spare { relay, trial_ends: now + TRIAL + delay },
+                    None => self.clone(),
+                },
                 Route::Direct | Route::Unreachable
                     if delivery.works == Some(false)
                         && path.is_down()
@@ -101,7 +109,23 @@ impl Fallback {
             }
             Self::Relay(_) if direct || failing && !path.is_down() => Self::NONE,
             Self::Relay(_) if failing => common_relay().map_or(Self::NONE, Self::Relay),
-            Self::None { .. } | Self::Kept { .. } | Self::Direct { .. } | Self::Relay(_) => self.clone(),
+            Self::Spare { .. } if direct => Self::Direct { trial_ends: now + TRIAL + delay },
+            Self::Spare { ref relay, trial_ends } if failing => {
+                let spares = spare_relays();
+                // The controller's relay gets a turn too, unless it is down.
+                let again = spares.first().filter(|_| path.lacks_relay());
+                match spares.iter().find(|spare| *spare > relay).or(again) {
+                    _ if now < trial_ends && spares.contains(relay) => self.clone(),
+                    Some(next) => Self::Spare { relay: next.clone(), trial_ends: now + TRIAL + delay },
+                    None if spares.is_empty() => Self::NONE,
+                    None => Self::None { next_trial: now + TRIAL_PAUSE + delay },
+                }
+            }
+            Self::None { .. }
+            | Self::Kept { .. }
+            | Self::Direct { .. }
+            | Self::Relay(_)
+            | Self::Spare { .. } => self.clone(),
         }
     }
 }

@@ -6,11 +6,12 @@ use super::{Event, Fault, World};
 use crate::agent::cidr;
 use crate::wireguard::Message;
 
-/// The loopback port of an agent's end of its connection. That of a server's end is this plus one plus the node's number.
+/// The loopback ports of an agent's ends of its connections, and of a server's. The number of the other node is added.
 const AGENT_END: u16 = 40_000;
+const SERVER_END: u16 = 41_000;
 
-fn loopback(port: u16) -> SocketAddrV4 {
-    SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)
+fn loopback(end: u16, other: usize) -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::LOCALHOST, end + u16::try_from(other).unwrap())
 }
 
 impl World {
@@ -28,33 +29,40 @@ impl World {
     }
 
     pub(crate) fn has_tls_link(&self, id: usize) -> bool {
-        self.lines[id].tls.is_some()
+        !self.lines[id].tls.is_empty()
     }
 
-    /// Opens or closes a node's TLS connection, as its agent wants.
+    /// Whether TCP gets from a node to a server.
+    fn passes_tcp(&self, node: usize, server: usize) -> bool {
+        [node, server].iter().all(|end| self.outage(*end).is_none() && self.now >= self.starts[*end])
+    }
+
+    /// Opens or closes a node's TLS connections, as its agent wants. One to a silent server stays open, and carries nothing.
     pub(super) fn follow_tls(&mut self, id: usize) {
-        let mut wanted = self.agents[id].tls_servers();
-        wanted.retain(|server| {
-            [id, *server].iter().all(|end| self.outage(*end).is_none() && self.now >= self.starts[*end])
-        });
-        let link = self.lines[id].tls.filter(|server| wanted.contains(server)).or(wanted.first().copied());
-        if std::mem::replace(&mut self.lines[id].tls, link) != link {
-            self.agents[id].set_tls_link(self.now, link.map(|server| (server, loopback(AGENT_END))));
+        let (wanted, mut links) = (self.agents[id].tls_servers(), self.lines[id].tls.clone());
+        links.retain(|server| wanted.contains(server));
+        let added = wanted.into_iter().find(|server| !links.contains(server) && self.passes_tcp(id, *server));
+        links.extend(added);
+        if links != self.lines[id].tls {
+            let endpoints = links.iter().map(|server| (*server, loopback(AGENT_END, *server)));
+            self.agents[id].set_tls_links(self.now, endpoints);
+            self.lines[id].tls = links;
         }
     }
 
     /// Sends a message to a loopback endpoint. TCP keeps the order.
     pub(super) fn tunnel(&mut self, from: usize, endpoint: SocketAddrV4, message: Message) {
-        let (node, to, seen) = match endpoint.port().checked_sub(AGENT_END + 1).map(usize::from) {
-            Some(node) => (node, (self.lines[node].tls == Some(from)).then_some(node), AGENT_END),
-            None => (from, self.lines[from].tls, AGENT_END + 1 + u16::try_from(from).unwrap()),
-        };
-        let Some(to) = to else { return };
+        let is_from_server = endpoint.port() >= SERVER_END;
+        let to = usize::from(endpoint.port() - if is_from_server { SERVER_END } else { AGENT_END });
+        let (node, server, end) = if is_from_server { (to, from, AGENT_END) } else { (from, to, SERVER_END) };
+        if !self.lines[node].tls.contains(&server) || !self.passes_tcp(node, server) {
+            return;
+        }
         let line = &mut self.lines[node];
         line.tunnelled = line.tunnelled.max(self.now + 20 + line.delay / 2);
         self.at(
             self.lines[node].tunnelled - self.now,
-            Event::Tunnelled { from, to, seen: loopback(seen), message },
+            Event::Tunnelled { from, to, seen: loopback(end, from), message },
         );
     }
 

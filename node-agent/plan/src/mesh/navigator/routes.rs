@@ -128,7 +128,13 @@ impl Navigator {
     /// Leaves or rejoins the controller's route to a peer. `before` is the route before the latest probes were judged.
     pub(super) fn steer(&mut self, now: u64, peer: &str, before: &Route) {
         let Some(pair) = self.pairs.get(peer) else { return };
-        let fallback = pair.fallback.next(now, &pair.path, &pair.delivery, || self.common_relay(peer));
+        let fallback = pair.fallback.next(
+            now,
+            &pair.path,
+            &pair.delivery,
+            || self.common_relay(peer),
+            || self.spare_relays(peer),
+        );
         let Some(pair) = self.pairs.get_mut(peer) else { return };
         pair.path.set_route(now, pair.path.assigned().clone(), fallback.route());
         pair.fallback = fallback;

@@ -21,7 +21,7 @@ impl Path {
     }
 
     /// Whether one end reaches no relay. Losses are no relay's fault then.
-    pub(super) fn lacks_relay(&self) -> bool {
+    pub(in crate::mesh) fn lacks_relay(&self) -> bool {
         self.told.0 == Route::Unreachable || self.context.relays_down
     }
 
