@@ -91,7 +91,8 @@ async fn update(
         publish(direct);
     } else if relay.as_ref().is_none_or(|relay| relay.servers() != addresses) {
         let network = pod_network(client, ipv4).await.context("the client has stopped")?;
-        let new = Relay::start(network, addresses).with_context(|| format!("listen in {network}"))?;
+        let new = Relay::start(network, client.node(), addresses)
+            .with_context(|| format!("listen in {network}"))?;
         publish(vec![relay.insert(new).address()]);
     }
     Ok(())
