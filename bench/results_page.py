@@ -24,6 +24,7 @@ PAGE, README = BENCH.parent / "docs/reference/results.md", BENCH.parent / "READM
 CHAPTERS = {
     "Failures": [
         ("Outages", "outages/outages.py", "outages"),
+        ("Open connections and the relay over TLS", "outages/resets.py", "resets"),
         ("Silences", "outages/bad_days.py", "bad-days"),
         ("Slow connections and planned moves", "outages/disturbances.py", "disturbances"),
         ("Fencing", "outages/fencing.py", "fencing"),
@@ -204,7 +205,6 @@ def readme_phrases(results: dict[str, Result]) -> Iterator[str]:
     ours, _, theirs = outages.numbers("a node dies: requests through Traefik")
     yield f"recover in {ours:.1f} s (upstream Kubernetes: {theirs:.0f} s)"
     yield f"reset after {open_wait(outages, 'the VIP')}"
-    yield from (f"hang for {open_wait(outages, way)}" for way in ("a cluster IP", "a node port"))
     ours, theirs = results["pods"].numbers("110 pods: memory of the node")
     yield f"{ours:.0f} MiB for itself (kubelet and containerd: {theirs:.0f} MiB)"
     ours, theirs = results["trusted-lan"].numbers("pod to pod through WireGuard")

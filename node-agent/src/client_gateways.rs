@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+/// The bit of the conntrack mark of a connection through a gateway, on the client's node and on the gateway's.
+pub(crate) const THROUGH: u32 = 0x0100_0000;
 /// How long a pod waits at the gate. The kubelet tries again after that.
 const GATE_TIMEOUT: Duration = Duration::from_secs(20);
 

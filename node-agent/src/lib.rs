@@ -16,6 +16,7 @@ mod forwarding;
 mod gateway_clients;
 mod kernel_features;
 mod kubelet;
+mod lost_nodes;
 mod mesh;
 mod pods;
 mod policy;
@@ -36,6 +37,7 @@ mod pod_attribution;
 mod probe_results;
 mod probe_targets;
 mod renaming;
+mod resets;
 mod scrapers;
 
 pub use builder::Builder;

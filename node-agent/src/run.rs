@@ -28,6 +28,7 @@ use crate::forwarding::Forwarding;
 use crate::gated_network::GatedNetwork;
 use crate::gateway_clients::GatewayClients;
 use crate::kernel_features::KernelFeatures;
+use crate::lost_nodes::LostNodes;
 use crate::mesh::Mesh;
 use crate::pods::{Cni, KubeletNetwork, ReservedPorts};
 use crate::probe_results::ProbeResults;
@@ -83,6 +84,7 @@ async fn components(context: &Context<'_>) -> anyhow::Result<Components> {
             all.push(Box::new(StreamServer::new(context, kubelet.containers(), connect_pod, forwards)));
             all.push(Box::new(kubelet));
             all.push(Box::new(proxy));
+            all.push(Box::new(LostNodes::new(context)));
         }
         // The container runtime connects the pods, and the kubelet serves their streams.
         Mode::BesideKubelet => {

@@ -158,7 +158,8 @@ impl Vips {
         let peers = last.as_ref().map(|last| last.bgp_peers.clone()).unwrap_or_default();
         let peers =
             bgp::PeerSource::new(client.clone(), options.agent_namespace.clone(), context.key.clone(), peers);
-        let (handover, tasks) = handover::HandoverTasks::open(&Netns::current()?)?;
+        let (handover, tasks) =
+            handover::HandoverTasks::open(&Netns::current()?, context.reachability.clone())?;
         inputs.extend(tasks);
         let (bypass, probes) = bypass::BypassCheck::new(client.clone());
         inputs.extend((context.mode == Mode::BesideKubelet).then(|| probes.boxed()));

@@ -15,8 +15,8 @@ use crate::wire::{
     Answer, Attributes, HEADER, NLM_F_DUMP, NLM_F_REQUEST, NetfilterSocket, Writer, messages, read_address,
 };
 use crate::{KernelError, Netns};
-pub use inbound::InboundConnection;
-use inbound::read_inbound;
+pub use inbound::{InboundConnection, OpenConnection};
+use inbound::{read_inbound, read_open};
 pub use review::{Connection, Conntrack, Review, review_connections};
 
 /// `NFNL_SUBSYS_CTNETLINK`
@@ -31,6 +31,10 @@ const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
+/// `CTA_STATUS` with its bit `IPS_SEEN_REPLY`, and `CTA_MARK`
+const STATUS: u16 = 3;
+const SEEN_REPLY: u32 = 2;
+const MARK: u16 = 8;
 const UDP: u8 = 17;
 const NESTED: u16 = 0x8000;
 /// About how many bytes of deletions are sent to the kernel at once. A system call costs more than a deletion, and an

@@ -55,8 +55,8 @@ pub use api_vip::{API_VIP_TABLE, ApiVip, ApiVipLink, ApiVipLocation};
 pub use broadcast::{Broadcast, BroadcastSocket};
 pub use bypass::{BypassProbe, PodPath};
 pub use conntrack::{
-    Connection, Conntrack, InboundConnection, Review, UdpFlow, forget_udp_flows, forget_udp_flows_where,
-    review_connections,
+    Connection, Conntrack, InboundConnection, OpenConnection, Review, UdpFlow, forget_udp_flows,
+    forget_udp_flows_where, review_connections,
 };
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use dns_link::{DNS_DEVICE, DnsLink};
@@ -85,7 +85,7 @@ pub use policy_routing::{
 pub use probe::{KernelGap, MissingFeature, NodeDuties, kernel_gaps, probe};
 pub use prober::{Asker, Claim, Prober};
 pub use routing::{COEXISTENCE_PROTOCOL, DRAIN_PROTOCOL};
-pub use segments::{Segment, SegmentTap};
+pub use segments::{Segment, SegmentSender, SegmentTap, Tapped};
 pub use tun::Tun;
 pub use uplinks::{AdvertisedPrefix, NextRouter, Uplinks};
 pub use wireguard::{PrivateKey, WireguardDevice};

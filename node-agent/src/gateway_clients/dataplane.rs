@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 
 use super::plan::{DNS_PORT, Failures, LINK, Observed, Plan, contains, relay_address};
 use super::{revision, routes, ruleset};
-use crate::client_gateways::ClientGateways;
+use crate::client_gateways::{ClientGateways, THROUGH};
 
 /// Marks the rules and routes as ours.
 const PROTOCOL: u8 = 114;
@@ -103,12 +103,11 @@ impl Dataplane {
                 (self.conntrack.clone(), plan.cluster.clone(), Netns::current()?);
             let review = move |flow: &Connection| {
                 let server = flow.server.ip();
-                let (is_refused, clients) =
-                    match (flow.mark & ruleset::THROUGH != 0, contains(&cluster, server)) {
-                        (true, _) => (true, &former),
-                        (false, true) => (flow.destination.port() == DNS_PORT, &new),
-                        (false, false) => (flow.source_translated, &new),
-                    };
+                let (is_refused, clients) = match (flow.mark & THROUGH != 0, contains(&cluster, server)) {
+                    (true, _) => (true, &former),
+                    (false, true) => (flow.destination.port() == DNS_PORT, &new),
+                    (false, false) => (flow.source_translated, &new),
+                };
                 let is_theirs =
                     || clients.iter().any(|(client, to)| *client == flow.client && to.contains(&server));
                 if flow.protocol != TCP && is_refused && is_theirs() { Review::Delete } else { Review::Keep }
@@ -166,7 +165,7 @@ pub(super) async fn remove() -> anyhow::Result<()> {
             // These would keep their translations, and never be answered.
             Conntrack::default().review(&namespace, |flow| {
                 let is_relayed = flow.server == relay_address(Family::of(flow.client));
-                if is_relayed || flow.mark & ruleset::THROUGH != 0 { Review::Delete } else { Review::Keep }
+                if is_relayed || flow.mark & THROUGH != 0 { Review::Delete } else { Review::Keep }
             })?;
         }
         anyhow::Ok(())

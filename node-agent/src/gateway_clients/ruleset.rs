@@ -16,12 +16,11 @@ use litek8s_nft::{
 use litek8s_plan::mesh;
 
 use super::plan::{DNS_PORT, EXEMPT, Exit, LINK, PORT, Plan, SOURCE_CHECK, SOURCE_PORTS};
+use crate::client_gateways::THROUGH;
 use crate::pod_attribution::held;
 use part::{Part, named};
 
 pub(super) const TABLE: &str = "litek8s-gateways";
-/// The bit of the conntrack mark of a connection through a gateway, on the client's node and on the gateway's.
-pub(super) const THROUGH: u32 = 0x0100_0000;
 /// The bit with which network policy ends a connection.
 const REVOKED: u32 = 0x1000_0000;
 const ACCEPT: Statement = Statement::Verdict(Verdict::Accept);

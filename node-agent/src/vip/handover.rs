@@ -10,7 +10,7 @@
 //! - The holder forwards exactly the listed connections, each straight to its node, however often the VIP has moved.
 //! - In a *grace period* a new holder drops the segments that it does not know: the former holder may only be silent.
 //!   Afterwards it makes their clients send again at once. Those segments reach an endpoint, which resets them.
-//! - The same happens to the listed connections of a former holder that falls silent.
+//! - The same happens to the listed connections of a former holder that falls silent, also to the idle ones.
 //!
 //! None of it needs the API, and none of its failures keeps a VIP from moving.
 //!
@@ -25,10 +25,10 @@ mod ruleset;
 mod timers;
 mod waiting;
 
+mod abandoned;
 mod forwarder;
 mod forwarding_tables;
 mod reporter;
-mod resets;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,8 +124,8 @@ impl Handovers {
         held.macs.extend(facts.interfaces.values().filter_map(|interface| interface.mac));
         for vip in facts.vips.iter().filter(|vip| plan.accepts(&vip.name) && after.contains(&vip.address())) {
             let address = vip.address();
-            let Some((history, interface)) =
-                exclusive.get(&address).zip(facts.interfaces.get(&vip.interface))
+            let Some(history) =
+                exclusive.get(&address).filter(|_| facts.interfaces.contains_key(&vip.interface))
             else {
                 continue;
             };
@@ -143,9 +143,11 @@ impl Handovers {
                     history.deadline(now),
                 );
             }
-            let held_vip =
-                HeldVip { interface: vip.interface.clone(), failover_timeout: history.failover_timeout };
-            held.vips.insert((interface.index, address), held_vip);
+            for (name, interface) in ruleset::arrival_interfaces(facts, vip) {
+                let held_vip =
+                    HeldVip { interface: name.clone(), failover_timeout: history.failover_timeout };
+                held.vips.insert((interface.index, address), held_vip);
+            }
             self.present.insert(address, vip.clone());
         }
         self.is_resuming = false;

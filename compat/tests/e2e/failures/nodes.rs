@@ -1,6 +1,6 @@
 //! What becomes of the pods of a home that is cut off, and of a node that is dead or only seems so.
 
-use std::io::{Write, read_to_string};
+use std::io::{ErrorKind, Read, Write, read_to_string};
 use std::net::TcpStream;
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +13,7 @@ use super::{
 };
 
 const VERDICTS: &str = r#"{.items[*].status.conditions[?(@.type=="litek8s.dev/Reachable")].reason}"#;
+const VERDICT: &str = r#"{.status.conditions[?(@.type=="litek8s.dev/Reachable")].reason}"#;
 const READY_ENDPOINTS: &str = "{.items[*].endpoints[?(@.conditions.ready==true)].nodeName}";
 const CUT_OFF_ENDPOINTS: &str = r"{.items[*].metadata.annotations.litek8s\.dev/cut-off-endpoints}";
 const STAND_INS: &str = r"{.items[*].metadata.annotations.litek8s\.dev/stand-in-for}";
@@ -75,15 +76,28 @@ async fn a_cut_off_home_keeps_its_pods_and_a_dead_node_loses_them() -> Result<()
     let address = service(&cluster, "web", "web", json!({}))?;
     outage(&cluster, &address, async { Ok(()) }).await?;
 
+    // Idle connections to the Service and to the pod itself. The Service has no other endpoint yet.
+    let cloud = cluster.lab.namespace(&CLOUD)?;
+    let mut idle = Vec::new();
+    for host in [address.clone(), read(&cluster, "pod db-0", "{.status.podIP}")?] {
+        let target = format!("{host}:80").parse()?;
+        idle.push(cloud.run(|| TcpStream::connect_timeout(&target, START_TIMEOUT))??);
+    }
+
     cluster.lab.power_off(&NODE_1).await?;
     await_value(&cluster, HOME_NODES, VERDICTS, "Dead LeaseRenewed")?;
     await_value(&cluster, SLICES, READY_ENDPOINTS, "server")?;
-    await_served(&cluster.lab.namespace(&CLOUD)?, &address)?;
+    await_served(&cloud, &address)?;
     ensure!(read(&cluster, "events -A", "{.items[*].reason}")?.contains("NodeDead"));
     ensure!(read(&cluster, "pod db-0", "{.spec.nodeName}")? == "node-1");
     cluster.kubectl.ok(&["taint", "node", "node-1", "node.kubernetes.io/out-of-service:NoExecute"])?;
     await_value(&cluster, "pod db-0", "{.spec.nodeName}", "server")?;
     await_value(&cluster, SLICES, "{.items[*].endpoints[*].nodeName}", "server")?;
+    for mut connection in idle {
+        connection.set_read_timeout(Some(START_TIMEOUT))?;
+        let read = connection.read(&mut [0]).map_err(|error| error.kind());
+        ensure!(read == Err(ErrorKind::ConnectionReset), "an idle connection to the dead node: {read:?}");
+    }
     cluster.passed()
 }
 
@@ -101,12 +115,17 @@ async fn a_node_that_returns_keeps_its_pods_and_their_connections() -> Result<()
     let cable = cluster.lab.topology().cables().into_iter().find(|cable| cable.member == NODE_1);
     let cable = cable.context("node-1 has no cable")?;
     cluster.lab.cut(&cable).await?;
-    await_value(&cluster, "pods", STAND_INS, &original)?;
+    await_value(&cluster, "node node-1", VERDICT, "Dead")?;
     cluster.lab.heal(&cable).await?;
-
     open.set_read_timeout(Some(START_TIMEOUT))?;
     open.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     ensure!(read_to_string(open)?.contains(&original));
+
+    // A stand-in comes only seconds before the connections are reset, so this longer silence has no open connection.
+    await_value(&cluster, "node node-1", VERDICT, "LeaseRenewed")?;
+    cluster.lab.cut(&cable).await?;
+    await_value(&cluster, "pods", STAND_INS, &original)?;
+    cluster.lab.heal(&cable).await?;
     await_value(&cluster, "pods", CONTAINERS, &containers)?;
     await_value(&cluster, SLICES, READY_ENDPOINTS, "node-1")?;
     ensure!(transitions()? == ready_since, "the node or its database was not ready for a time");

@@ -5,19 +5,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
 use super::{
-    InboundConnection, NESTED, NEW, ORIGINAL, REPLY, SUBSYSTEM, ZONE, change_each, local_addresses,
-    read_inbound, read_tuple, write_deletion,
+    InboundConnection, MARK, NESTED, NEW, ORIGINAL, OpenConnection, REPLY, SEEN_REPLY, STATUS, SUBSYSTEM,
+    ZONE, change_each, local_addresses, read_inbound, read_open, read_tuple, write_deletion,
 };
 use crate::wire::{Attributes, NLM_F_REQUEST, NetfilterSocket, Writer};
 use crate::{KernelError, Netns};
 
-/// `CTA_STATUS`, `CTA_MARK`, `CTA_MARK_MASK`
-const STATUS: u16 = 3;
-const MARK: u16 = 8;
+/// `CTA_MARK_MASK`
 const MARK_MASK: u16 = 21;
-/// `IPS_EXPECTED`, `IPS_SEEN_REPLY`, `IPS_SRC_NAT`
+/// `IPS_EXPECTED`, `IPS_SRC_NAT`
 const EXPECTED: u32 = 1;
-const SEEN_REPLY: u32 = 2;
 const SOURCE_NAT: u32 = 0x10;
 
 /// A tracked connection between its real ends: before source NAT, and after destination NAT.
@@ -115,6 +112,22 @@ impl Conntrack {
     ) -> Result<(), KernelError> {
         self.change_each(namespace, |_, _, entry| read_inbound(entry).into_iter().for_each(&mut visit))
             .map(drop)
+    }
+
+    /// Shows `is_deleted` each open TCP connection, and returns how many it has deleted. Reads the whole table.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub fn review_open(
+        &self,
+        namespace: &Netns,
+        mut is_deleted: impl FnMut(&OpenConnection) -> bool,
+    ) -> Result<usize, KernelError> {
+        self.change_each(namespace, |requests, family, entry| {
+            if read_open(entry).is_some_and(|connection| is_deleted(&connection)) {
+                write_deletion(requests, family, entry);
+            }
+        })
     }
 
     /// After a failure the socket is closed, because it may hold the rest of a dump.

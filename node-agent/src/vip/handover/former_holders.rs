@@ -11,7 +11,8 @@ use litek8s_kernel::InboundConnection;
 use litek8s_plan::Mac;
 
 use super::report::{Fragment, MAX_REPORTED, Phase};
-use super::timers::{IDLE_SILENCE_TIMEOUT, REPORT_TIMEOUT, Release, SILENCE_TIMEOUT};
+use super::timers::{IDLE_SILENCE_TIMEOUT, REPORT_TIMEOUT, Release};
+use crate::resets::SILENCE_TIMEOUT;
 use crate::vip::contest::Place;
 
 pub(super) const TICK: Duration = Duration::from_millis(500);
@@ -44,6 +45,8 @@ pub(super) struct FormerHolders {
     senders: BTreeMap<(Place, Mac), Sender>,
     /// The number of connections of all senders.
     size: usize,
+    /// The connections of the nodes that have been given up or have shut down, until their clients are probed.
+    lost: BTreeSet<(Place, InboundConnection)>,
     has_changed: bool,
 }
 
@@ -74,24 +77,35 @@ impl FormerHolders {
         let closed = sender.connections.len() - sender.arrived.len();
         self.size -= closed;
         self.has_changed |= closed > 0;
-        sender.connections = std::mem::take(&mut sender.arrived);
+        let before = std::mem::replace(&mut sender.connections, std::mem::take(&mut sender.arrived));
         let (is_recent, is_lost) = (fragment.phase != Phase::Draining, fragment.phase == Phase::Lost);
+        if is_lost {
+            add_lost(&mut self.lost, place, &before);
+        }
         let is_repeated = std::mem::replace(&mut sender.is_recent, is_recent);
         is_recent.then_some(Release { place, mac, is_repeated, is_lost })
     }
 
     /// Counts a [`TICK`], and gives up the nodes that have been silent for too long. `failover_timeout` is that of a VIP's
-    /// network.
-    pub(super) fn tick(&mut self, failover_timeout: impl Fn(Place) -> Duration) {
+    /// network. `last_absence` is how long ago a neighbour that is still absent was last found so.
+    pub(super) fn tick(
+        &mut self,
+        failover_timeout: impl Fn(Place) -> Duration,
+        last_absence: Option<Duration>,
+    ) {
         self.senders.retain(|(place, _), sender| {
             let was_overdue = sender.is_overdue();
             sender.silence += TICK;
             // This node may have been cut off itself. A client's segment proves that its link has worked since then.
             let is_missed =
                 sender.waiting_since.is_some_and(|since| sender.silence >= since + REPORT_TIMEOUT);
-            let timeout = if is_missed { SILENCE_TIMEOUT } else { IDLE_SILENCE_TIMEOUT };
+            let is_absent = last_absence.is_some_and(|age| age <= sender.silence);
+            let timeout = if is_missed || is_absent { SILENCE_TIMEOUT } else { IDLE_SILENCE_TIMEOUT };
             let stays = sender.silence < timeout.max(failover_timeout(*place));
             self.has_changed |= was_overdue != (stays && sender.is_overdue());
+            if !stays {
+                add_lost(&mut self.lost, *place, &sender.connections);
+            }
             stays
         });
         self.size = self.senders.values().map(|sender| sender.connections.len()).sum();
@@ -100,6 +114,11 @@ impl FormerHolders {
     /// Whether connections were added or removed, or a node has become overdue or stopped being so, since the last call.
     pub(super) fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
+    }
+
+    /// Returns the lost connections whose clients can be probed, and keeps those that `must_wait`.
+    pub(super) fn take_lost(&mut self, must_wait: impl Fn(Place) -> bool) -> Vec<(Place, InboundConnection)> {
+        self.lost.extract_if(.., |(place, _)| !must_wait(*place)).collect()
     }
 
     /// Whether a node with connections to a VIP has missed a report. Its clients are observed then.
@@ -133,6 +152,15 @@ impl FormerHolders {
             .range(all_at(place))
             .flat_map(|(&(_, mac), sender)| sender.connections.iter().map(move |one| (*one, mac)))
     }
+}
+
+fn add_lost(
+    lost: &mut BTreeSet<(Place, InboundConnection)>,
+    place: Place,
+    added: &BTreeSet<InboundConnection>,
+) {
+    let room = MAX_CONNECTIONS.saturating_sub(lost.len());
+    lost.extend(added.iter().take(room).map(|connection| (place, *connection)));
 }
 
 fn all_at(place: Place) -> RangeInclusive<(Place, Mac)> {

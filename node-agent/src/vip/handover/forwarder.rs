@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use litek8s_kernel::{BroadcastSocket, InboundConnection, KernelError, Segment};
 use litek8s_plan::Mac;
+use litek8s_protocol::reachability::{PeerState, Reachability};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use super::abandoned::AbandonedClients;
 use super::former_holders::{FormerHolders, TICK};
-use super::resets::Resets;
 use super::waiting::Progress;
 use super::{ForwardingTables, Notice, report};
 use crate::vip::contest::Place;
@@ -23,6 +24,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// The VIPs of this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Held {
+    /// Each VIP on its own interface, and on the others that are on the same LAN.
     pub(super) vips: BTreeMap<Place, HeldVip>,
     /// The VIPs whose unknown segments the kernel drops.
     pub(super) in_grace: BTreeSet<IpAddr>,
@@ -43,11 +45,12 @@ pub(super) async fn run(
     socket: Arc<BroadcastSocket>,
     mut tables: ForwardingTables,
     mut held: watch::Receiver<Held>,
+    view: watch::Receiver<Reachability>,
     notices: mpsc::Sender<Notice>,
 ) {
     let Ok(()) = held.changed().await else { return };
     let (mut holders, mut due, mut is_failing) = (FormerHolders::default(), Some(Instant::now()), false);
-    let (mut resets, mut current) = (Resets::default(), Held::default());
+    let (mut clients, mut current) = (AbandonedClients::default(), Held::default());
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -60,7 +63,8 @@ pub(super) async fn run(
                 due.get_or_insert(Instant::now() + BATCH_DELAY);
             }
             _ = ticks.tick(), if !holders.is_empty() => {
-                holders.tick(|place| current.vips.get(&place).map_or(Duration::ZERO, |vip| vip.failover_timeout));
+                let timeout = |place: Place| current.vips.get(&place).map_or(Duration::ZERO, |vip| vip.failover_timeout);
+                holders.tick(timeout, last_absence(&view.borrow()));
                 if holders.take_change() || is_failing {
                     due = Some(Instant::now());
                 }
@@ -87,9 +91,9 @@ pub(super) async fn run(
                     tokio::time::sleep(TICK).await;
                 }
             },
-            segment = resets.receive() => {
+            segment = clients.receive() => {
                 if awaits_former_holder(&segment, &current, &holders) {
-                    match resets.record(segment) {
+                    match clients.record(segment) {
                         Progress::Served => holders.record_client(place(&segment), &segment.connection, false),
                         // An ACK alone waits for nothing.
                         Progress::Waiting if segment.has_data => {
@@ -115,14 +119,25 @@ pub(super) async fn run(
                 let is_lost = |segment: &Segment| {
                     current.vips.contains_key(&place(segment)) && !forwarded.contains_key(&segment.connection)
                 };
-                resets.finish(|segment| !awaits_former_holder(segment, &current, &holders), is_lost).await;
+                let listed = holders.take_lost(|place| current.in_grace.contains(&place.1)).into_iter();
+                let listed = listed.filter(|(place, one)| current.vips.contains_key(place) && !forwarded.contains_key(one));
+                let listed = listed.map(|(_, connection)| connection).collect();
+                clients.finish(listed, |segment| !awaits_former_holder(segment, &current, &holders), is_lost).await;
                 let awaited = current.vips.keys().filter(|place| {
                     current.in_grace.contains(&place.1) || holders.has_overdue(**place)
                 });
-                resets.observe(awaited.map(|(_, vip)| *vip).collect());
+                clients.observe(awaited.map(|(_, vip)| *vip).collect());
             }
         }
     }
+}
+
+/// How long ago the latest of the absent neighbours was found so.
+fn last_absence(view: &Reachability) -> Option<Duration> {
+    view.peers()
+        .filter(|(_, peer)| peer.state == PeerState::Absent)
+        .map(|(_, peer)| peer.since.elapsed())
+        .min()
 }
 
 fn place(segment: &Segment) -> Place {

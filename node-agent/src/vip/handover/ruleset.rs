@@ -18,6 +18,7 @@ use litek8s_plan::{Facts, Interface, Observed, RouteKey, Vip, free_mark, merged,
 pub(crate) const TABLE: &str = "netwrangler-handover";
 const DRAINING_SET: &str = "draining";
 const GRACE_SET: &str = "grace";
+const CLUSTER_SET: &str = "cluster-networks";
 const FIRST_ROUTE_TABLE: u32 = 0x4c39_0001;
 const MAIN_TABLE: u32 = 254;
 /// In the main table, every route of the host comes first.
@@ -90,7 +91,7 @@ pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], i
         return ruleset;
     }
     let mut table = Table::new(TABLE);
-    filter_arrivals(&mut table, draining, in_grace);
+    filter_arrivals(&mut table, facts, draining, in_grace);
     let mut paths: BTreeMap<ReturnPath<'_>, (&Interface, Vec<&Vip>)> = BTreeMap::new();
     for &vip in draining {
         if let Some(interface) = facts.interfaces.get(&vip.interface).filter(|link| link.mac.is_some()) {
@@ -101,7 +102,7 @@ pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], i
     let reserved = free_mark(facts.mask, taken);
     let descending = std::iter::successors(Some(facts.mask), |mark| Some(mark.checked_sub(1)? & facts.mask));
     let free = descending.filter(|mark| ![0, reserved].contains(mark) && !taken.contains(mark));
-    let (mut replies, mut exits) = (Vec::new(), Vec::new());
+    let (mut replies, mut resets, mut exits) = (Vec::new(), Vec::new(), Vec::new());
     for (((path, (interface, vips)), mark), number) in paths.iter().zip(free).zip(FIRST_ROUTE_TABLE..) {
         ruleset.marks.extend(vips.iter().map(|vip| (vip.address(), mark)));
         let priority = vips.iter().map(|vip| vip.priority).min().unwrap_or_default();
@@ -109,7 +110,9 @@ pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], i
         (rule.mark, rule.mask) = (mark, facts.mask);
         ruleset.routing.rules.insert(rule);
         add_routes(&mut ruleset, facts, path, interface, number);
-        replies.push(mark_replies(&mut table, path, vips, facts.mask, mark));
+        let (reply, reset) = mark_replies(&mut table, path, vips, facts.mask, mark);
+        replies.push(reply);
+        resets.push(reset);
         let astray = [
             is_translated(),
             Match::is(Selector::Mark(facts.mask), Datum::Mark(mark)),
@@ -118,10 +121,25 @@ pub(super) fn compile(facts: &Facts, taken: &BTreeSet<u32>, draining: &[&Vip], i
         exits.push(Rule::new(astray, [Verdict::Drop.into()]));
     }
     if !replies.is_empty() {
-        hook_replies(&mut table, facts, replies);
+        hook_replies(&mut table, facts, replies, resets);
         table.chains.insert("exits".to_owned(), Chain::filter(Hook::Postrouting, EXIT_PRIORITY, exits));
     }
     Ruleset { table: Some(table), ..ruleset }
+}
+
+/// The interfaces on which a VIP's packets may arrive: its own, and the others on the same LAN. Linux answers an ARP
+/// request on all of them, so a client may learn the Wi-Fi's hardware address for a VIP on the cable.
+pub(super) fn arrival_interfaces<'a>(
+    facts: &'a Facts,
+    vip: &'a Vip,
+) -> impl Iterator<Item = (&'a String, &'a Interface)> {
+    facts.interfaces.iter().filter(|(name, link)| {
+        let shares_lan = |own: &IpNet| {
+            own.prefix_len() < own.max_prefix_len()
+                && (own.contains(&vip.address()) || vip.virtual_cidr.contains(&own.addr()))
+        };
+        **name == vip.interface || link.mac.is_some() && link.foreign.iter().any(shares_lan)
+    })
 }
 
 /// The VIPs that a table drains, each with its interface.
@@ -144,7 +162,7 @@ fn members(table: &Table, stem: &'static str) -> impl Iterator<Item = (IpAddr, S
 
 /// Drops the segments that belong to no connection here, since they may belong to another node's. A former holder still
 /// accepts a SYN: its client has not heard of the move yet.
-fn filter_arrivals(table: &mut Table, draining: &[&Vip], in_grace: &[&Vip]) {
+fn filter_arrivals(table: &mut Table, facts: &Facts, draining: &[&Vip], in_grace: &[&Vip]) {
     let is_unknown = Match::from(Test::CtState(CtState::NEW | CtState::INVALID));
     let mut rules = vec![Rule::new([!is_unknown], [Verdict::Accept.into()])];
     let (only_syn, mut untranslated) =
@@ -155,7 +173,12 @@ fn filter_arrivals(table: &mut Table, draining: &[&Vip], in_grace: &[&Vip]) {
             [(DRAINING_SET, draining), (GRACE_SET, in_grace)].map(|(stem, vips)| {
                 let mut set = Set::new(key.map(Selector::field));
                 for vip in vips.iter().filter(|vip| vip.family() == family) {
-                    set.insert([Datum::interface(&vip.interface), vip.address().into()]);
+                    // The next agent reads from its set which interface a draining VIP had.
+                    let others =
+                        arrival_interfaces(facts, vip).map(|(name, _)| name).filter(|_| stem == GRACE_SET);
+                    for interface in others.chain([&vip.interface]) {
+                        set.insert([Datum::interface(interface), vip.address().into()]);
+                    }
                 }
                 table.sets.insert(name(stem, family), set);
                 Match::member(key, name(stem, family))
@@ -209,28 +232,41 @@ fn add_routes(
     }
 }
 
-/// Adds the sets of a path, and returns the rule that marks its replies.
-fn mark_replies(table: &mut Table, path: &ReturnPath<'_>, vips: &[&Vip], mask: u32, mark: u32) -> Rule {
+/// Adds the sets of a path, and returns the rule that marks its replies. The second rule marks the probes and resets
+/// that the agent sends when a pod is gone, which belong to no conntrack entry.
+fn mark_replies(
+    table: &mut Table,
+    path: &ReturnPath<'_>,
+    vips: &[&Vip],
+    mask: u32,
+    mark: u32,
+) -> (Rule, Rule) {
     let family = path.family();
     let [vips_name, clients_name] =
         ["vips", "clients"].map(|stem| name(&format!("{stem}-{mark:08x}"), family));
     let mut addresses = Set::new([Field::Address(family)]);
     vips.iter().for_each(|vip| addresses.insert([Datum::from(vip.address())]));
     let mut matches = vec![Match::member([Selector::OriginalDestination(family)], &vips_name)];
+    let of_agent = [
+        Test::CtState(CtState::INVALID).into(),
+        Match::member([Selector::Source(family)], &vips_name),
+        !Match::member([Selector::Destination(family)], name(CLUSTER_SET, family)),
+    ];
     table.sets.insert(vips_name, addresses);
     if !path.routed.contains(&family.everywhere()) {
         matches.push(Match::member([Selector::OriginalSource(family)], &clients_name));
         let clients = merged(path.routed.iter().copied().chain([path.connected]));
         table.sets.insert(clients_name, network_set(family, &clients));
     }
-    Rule::new(matches, [Statement::SetMark { mask, value: mark }])
+    let set_mark = Statement::SetMark { mask, value: mark };
+    (Rule::new(matches, [set_mark.clone()]), Rule::new(of_agent, [set_mark]))
 }
 
 /// Leads the packets of Services that leave the cluster to `replies`, from pods and from the node's own network.
-fn hook_replies(table: &mut Table, facts: &Facts, replies: Vec<Rule>) {
+fn hook_replies(table: &mut Table, facts: &Facts, replies: Vec<Rule>, resets: Vec<Rule>) {
     let networks = facts.cluster();
     let inside = Family::ALL.map(|family| {
-        let set = name("cluster-networks", family);
+        let set = name(CLUSTER_SET, family);
         table.sets.insert(set.clone(), network_set(family, &networks));
         [Selector::Destination(family), Selector::OriginalSource(family)]
             .map(|end| Rule::new([Match::member([end], &set)], [Verdict::Accept.into()]))
@@ -238,6 +274,7 @@ fn hook_replies(table: &mut Table, facts: &Facts, replies: Vec<Rule>) {
     let enter = Rule::new([is_translated()], [Verdict::Goto("replies".to_owned()).into()]);
     let loopback = Rule::new([Match::output("lo")], [Verdict::Accept.into()]);
     let mut output = Chain::filter(Hook::Output, OUTPUT_PRIORITY, [loopback, enter.clone()]);
+    output.rules.extend(resets);
     output.base.iter_mut().for_each(|base| base.kind = ChainType::Route);
     let chains = [
         ("replies", Chain::regular(inside.into_iter().flatten().chain(replies))),

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use litek8s_kernel::{BroadcastSocket, FrameForwarder, Netns};
+use litek8s_protocol::reachability::Reachability;
 use tokio::sync::{mpsc, watch};
 
 use super::forwarder::{self, Held};
@@ -37,14 +38,17 @@ pub(crate) struct HandoverTasks {
 
 impl HandoverTasks {
     /// Also returns the tasks.
-    pub(crate) fn open(namespace: &Netns) -> anyhow::Result<(Self, [BoxFuture<'static, ()>; 2])> {
+    pub(crate) fn open(
+        namespace: &Netns,
+        view: watch::Receiver<Reachability>,
+    ) -> anyhow::Result<(Self, [BoxFuture<'static, ()>; 2])> {
         let socket = Arc::new(BroadcastSocket::open(namespace, report::ETHER_TYPE)?);
         let was_forwarding = FrameForwarder::open(namespace, TABLE)?.exists().unwrap_or(false);
         let tables = ForwardingTables::open(namespace)?;
         let (notify, notices) = mpsc::channel(NOTICES);
         let (held, draining) = (watch::Sender::default(), watch::Sender::default());
         let tasks = [
-            forwarder::run(socket.clone(), tables, held.subscribe(), notify.clone()).boxed(),
+            forwarder::run(socket.clone(), tables, held.subscribe(), view, notify.clone()).boxed(),
             reporter::run(socket.clone(), draining.subscribe(), notify).boxed(),
         ];
         Ok((Self { notices, was_forwarding, socket, held, draining }, tasks))

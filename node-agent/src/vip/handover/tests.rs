@@ -8,9 +8,10 @@ use litek8s_plan::{Interface, Mac};
 
 use super::former_holders::{FormerHolders, MAX_CONNECTIONS, MAX_SENDERS, TICK};
 use super::report::{Phase, decode, encode};
-use super::timers::{DRAIN_TIMEOUT, REPORT_TIMEOUT, SILENCE_TIMEOUT, UNPLACED_TIMEOUT};
+use super::timers::{DRAIN_TIMEOUT, REPORT_TIMEOUT, UNPLACED_TIMEOUT};
 use super::waiting::{Progress, WaitingClients};
 use super::*;
+use crate::resets::SILENCE_TIMEOUT;
 
 const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(203, 0, 113, 10));
 const A: Mac = [2, 0, 0, 0, 0, 1];
@@ -72,7 +73,7 @@ fn seconds_until_given_up(failover_timeout: u64, clients: &[(u64, bool)]) -> f64
     let given_up = (1..200).map(|ticks| TICK * ticks).find(|silence| {
         deliver(&mut holders, B, &encode(VIP, Phase::Draining, 1, &connections(VIP, 3..5)));
         holders.take_change();
-        holders.tick(|_| Duration::from_secs(failover_timeout));
+        holders.tick(|_| Duration::from_secs(failover_timeout), None);
         for (_, is_waiting) in clients.iter().filter(|(at, _)| Duration::from_secs(*at) == *silence) {
             holders.record_client((2, VIP), of_a.first().unwrap(), *is_waiting);
         }
@@ -98,12 +99,59 @@ fn a_former_holder_that_returns_after_it_was_given_up_gets_its_connections_again
     let (mut holders, all) = (FormerHolders::default(), connections(VIP, 0..3));
     let report = encode(VIP, Phase::Draining, 1, &all);
     deliver(&mut holders, A, &report);
-    (0..100).for_each(|_| holders.tick(|_| Duration::ZERO));
+    (0..100).for_each(|_| holders.tick(|_| Duration::ZERO, None));
     assert!(holders.is_empty() && holders.take_change());
     for is_new in [true, false] {
         deliver(&mut holders, A, &report);
         assert_eq!((of(&holders, VIP, A), holders.take_change()), (all.clone(), is_new));
     }
+}
+
+#[test]
+fn idle_connections_are_lost_with_a_former_holder_that_is_absent_or_shuts_down() {
+    let all = connections(VIP, 0..3);
+    let lost = |holders: &mut FormerHolders| {
+        assert!(holders.take_lost(|_| true).is_empty(), "the VIP is in its grace period");
+        BTreeSet::from_iter(holders.take_lost(|_| false).into_iter().map(|(_, connection)| connection))
+    };
+    let with_report = || {
+        let mut holders = FormerHolders::default();
+        deliver(&mut holders, A, &encode(VIP, Phase::Draining, 1, &all));
+        holders
+    };
+    // In the second case, the absent neighbour is another one, which died an hour before.
+    for (earlier, seconds) in [(0, 10), (3600, 40)] {
+        let mut holders = with_report();
+        let given_up = (1..200).map(|ticks| TICK * ticks).find(|silence| {
+            holders.tick(|_| Duration::ZERO, (*silence + Duration::from_secs(earlier)).checked_sub(TICK * 4));
+            holders.is_empty()
+        });
+        assert_eq!((given_up, lost(&mut holders)), (Some(Duration::from_secs(seconds)), all.clone()));
+    }
+    for (phase, expected) in [(Phase::Lost, all.clone()), (Phase::Draining, BTreeSet::new())] {
+        let mut holders = with_report();
+        deliver(&mut holders, A, &encode(VIP, phase, 2, &BTreeSet::new()));
+        assert_eq!(lost(&mut holders), expected, "{phase:?}");
+    }
+}
+
+#[test]
+fn a_vip_arrives_on_every_interface_of_its_lan() {
+    let interfaces = [
+        ("eth0", "192.0.2.5/24"),
+        ("eth1", "198.51.100.5/24"),
+        ("kube-ipvs0", "203.0.113.10/32"),
+        ("wlan0", "203.0.113.22/24"),
+    ];
+    let interfaces = interfaces.map(|(name, address)| {
+        let foreign = [address.parse().unwrap()].into_iter().collect();
+        (name.to_owned(), Interface { up: true, mac: Some(A), foreign, ..Interface::default() })
+    });
+    let (facts, vip) = (Facts { interfaces: interfaces.into(), ..Facts::default() }, vip("203.0.113.10/24"));
+    let names = Vec::from_iter(ruleset::arrival_interfaces(&facts, &vip).map(|(name, _)| name.as_str()));
+    assert_eq!(names, ["eth1", "wlan0"]);
+    let table = ruleset::compile(&facts, &BTreeSet::new(), &[], &[&vip]).table.unwrap();
+    assert_eq!(ruleset::in_grace(&table).count(), 2);
 }
 
 #[test]

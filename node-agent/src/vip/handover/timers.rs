@@ -9,16 +9,15 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::report::REPORT_INTERVAL;
+use crate::resets::SILENCE_TIMEOUT;
 use crate::vip::contest::Place;
 
 /// How long connections outlive the move of their VIP.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// After how long without a VipAddress a VIP counts as deleted. A move deletes one before it creates the next.
 pub(super) const UNPLACED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a former holder may be silent before its connections are reset. That outlasts the restart of a switch or an
-/// agent. After a real death, clients hang for as long.
-pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same while none of the clients is seen waiting.
+/// How long a former holder may be silent while none of its clients is seen waiting, and no neighbour is absent. Perhaps
+/// only its agent has stopped.
 pub(super) const IDLE_SILENCE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a node has been silent when its VIP fails over at the earliest.
 const FAILOVER_DELAY: Duration = Duration::from_secs(1);

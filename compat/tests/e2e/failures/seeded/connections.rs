@@ -50,6 +50,15 @@ impl<'a> Connection<'a> {
         }
     }
 
+    /// A silence of more than eight seconds may end the connections between the nodes that it separates.
+    pub(super) fn outlasts_long(&self, silence: &Fault) -> bool {
+        match (&self.probe.client, silence) {
+            (Client::Pod(own), _) if *own == self.replica.node => true,
+            (Client::Pod(own), Fault::Paused(node)) => node != own && *node != self.replica.node,
+            _ => false,
+        }
+    }
+
     /// Sends a byte, which TCP repeats for as long as a silence lasts.
     pub(super) fn send(&mut self) -> Result<()> {
         self.sent += 1;

@@ -35,10 +35,16 @@ impl Episodes<'_, '_> {
         self.expect_survivors(&before, &silences)
     }
 
-    /// For silences that are short by their schedule. Only a power cut excuses a loss, and connections stay open.
+    /// For silences that are short by their schedule. Only a power cut excuses a loss, and connections stay open
+    /// for eight seconds.
     pub(super) async fn harmless(&mut self, steps: &[Step]) -> Result<()> {
         let (before, mut silences) = (self.survivors()?, Silences::default());
         let mut connections = Connection::open_all(self.monitor, &before.pods)?;
+        if let [Step::Begin(silence), Step::Pause(duration), ..] = steps
+            && *duration > Duration::from_secs(8)
+        {
+            connections.retain(|connection| connection.outlasts_long(silence));
+        }
         for step in steps {
             if let Step::Begin(fault) = step {
                 connections.retain(|connection| connection.outlasts(fault));
