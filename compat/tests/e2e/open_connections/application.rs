@@ -104,10 +104,12 @@ impl Application {
         Ok(())
     }
 
-    /// Each client sends, and waits for an answer.
+    /// Each client sends, and waits for an answer. On a busy machine, one may have been reset while it was idle.
     pub(crate) fn send_requests(&self) -> Result<()> {
-        let mut clients = self.connections.iter().map(|connection| &connection.client);
-        clients.try_for_each(|mut client| client.write_all(&MESSAGE).context("send a request"))
+        let clients = self.connections.iter().map(|connection| &connection.client);
+        // Unlike a write, `peer_addr` leaves the socket's error for the next read.
+        let mut open = clients.filter(|client| client.peer_addr().is_ok());
+        open.try_for_each(|mut client| client.write_all(&MESSAGE).context("send a request"))
     }
 
     /// Each waiting client gets a reset, although none of its retransmissions arrives any more.
