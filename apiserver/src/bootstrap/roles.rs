@@ -296,7 +296,7 @@ const ROLES: &[Role] = &[
             On("patch update", "core", "nodes nodes/status services services/finalizers services/status"),
             On(NODE_WRITE, "core events.k8s.io", "events"),
             On(READ, "discovery.k8s.io", "endpointslices"),
-            On(READ, "networking.k8s.io", "networkpolicies servicecidrs"),
+            On(READ, "networking.k8s.io", "ingresses networkpolicies servicecidrs"),
             On(READ, "policy.networking.k8s.io", "clusternetworkpolicies"),
             On("patch", "policy.networking.k8s.io", "clusternetworkpolicies/status"),
             On(ALL, "litek8s.dev", "networkpolicystatuses nodepolicies"),
