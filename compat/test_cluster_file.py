@@ -51,7 +51,7 @@ def main():
     parser.add_argument("binary", type=Path)
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=", ".join(SCENARIOS))
     parser.add_argument("--long", action="store_true")
-    options = parser.parse_args()
+    options = parser.parse_intermixed_args()
     names = options.scenarios or (list(SCENARIOS) if options.long else ["everyday"])
     if unknown := set(names) - set(SCENARIOS):
         parser.error(f"no such scenario: {', '.join(sorted(unknown))}")
