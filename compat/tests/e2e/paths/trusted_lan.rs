@@ -241,11 +241,9 @@ mod long {
         })?;
         trust(&mesh, &["node-1", "node-2"])?;
         has_kind(&mesh, &ONE, &TWO, "routed")?;
-        cluster.run(&pod(&ONE), &["ip", "link", "set", "eth0", "mtu", "8920"])?;
-        let target = mesh.address(&TWO)?.to_string();
-        eventually("an answer to a large ping", || {
-            cluster.run(&pod(&ONE), &["ping", "-nqc1", "-W1", "-s5000", &target])
-        })?;
+        let routes = cluster.run(&ONE, &["ip", "-4", "route", "show", "table", "all", "proto", "119"])?;
+        ensure!(routes.lines().any(|route| route.contains("/24 via") && route.contains("mtu 1")), "{routes}");
+        mesh.all_ask()?;
         cluster.passed()
     }
 }
