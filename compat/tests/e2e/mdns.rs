@@ -180,7 +180,8 @@ fn a_flood_of_queries_gets_one_answer_a_second(cluster: &Cluster, host: &Member)
         let Ok(length) = socket.recv(&mut packet) else { continue };
         let is_response = packet[2] & 0x80 != 0;
         // The limit is per record, so a response that says only that there is no IPv6 address does not count.
-        answers += u64::from(is_response && packet[..length].windows(6).any(|data| data == VIP_RECORD_DATA));
+        let has = |part: &[u8]| packet[..length].windows(part.len()).any(|found| found == part);
+        answers += u64::from(is_response && has(b"\x06photos") && has(&VIP_RECORD_DATA));
     }
     // The two announcements of a new name come on top.
     let limit = start.elapsed().as_secs() + 3;
