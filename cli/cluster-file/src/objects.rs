@@ -66,8 +66,10 @@ impl Objects {
                 // An earlier step may still bring what the object lacks.
                 Err(error) => {
                     if !self.defines(object) {
-                        refusals
-                            .push(format!("the cluster would refuse {} now", failure(object, place, &error)));
+                        refusals.push(format!(
+                            "at present, the cluster refuses {}",
+                            failure(object, place, &error)
+                        ));
                     }
                     "apply"
                 }
