@@ -254,9 +254,10 @@ async fn the_second_of_two_controllers_takes_over() -> Result<()> {
     cluster.passed()
 }
 
-/// Metrics of API servers, of the load balancer, DNS, the mesh and policy: the chart's default installation exposes none of them.
-const ELSEWHERE: [&str; 17] = [
+/// Metrics of API servers, of the load balancer, DNS, standby copies, the mesh and policy: the chart's default installation exposes none of them.
+const ELSEWHERE: [&str; 18] = [
     "backup_",
+    "standby_",
     "dns_",
     "api_vip_",
     "agent_bgp_",

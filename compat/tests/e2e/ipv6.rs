@@ -119,7 +119,9 @@ fn an_ipv6_vip_moves_without_overlap_and_leaves_nothing_behind(cluster: &Cluster
         ] {
             left.push_str(&cluster.run(&node, line)?);
         }
-        if left.contains("2001:db8:113::") || left.contains("fwmark") { bail!("{left}") } else { Ok(()) }
+        // The rules of the pod network, with the protocol 120, stay.
+        let has_mark = left.lines().any(|line| line.contains("fwmark") && !line.contains("proto 120"));
+        if left.contains("2001:db8:113::") || has_mark { bail!("{left}") } else { Ok(()) }
     })?;
     Ok(())
 }

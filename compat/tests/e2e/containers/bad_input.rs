@@ -181,10 +181,10 @@ fn deleted_pods_leave_nothing(cluster: &Cluster) -> Result<()> {
     let inventory = format!(
         "find {state}/pods {state}/projected {state}/sandboxes /var/log/pods /var/log/containers -mindepth 1 -maxdepth 1
          find /sys/fs/cgroup -name 'pod*-*'; grep -F -e {state}/pods/ -e {state}/sandboxes/ /proc/mounts
-         ip -o link show type veth | grep master; true"
+         ip -o link show type veth | grep ': litek8s-[0-9]'; true"
     );
     let running = on_node(cluster, &inventory)?;
-    for kind in ["/projected/", "/sandboxes/", "/var/log/pods/", "/sys/fs/cgroup/", " master "] {
+    for kind in ["/projected/", "/sandboxes/", "/var/log/pods/", "/sys/fs/cgroup/", " link/ether "] {
         ensure!(running.contains(kind), "no {kind} in {running}");
     }
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;

@@ -121,16 +121,16 @@ fn deleted_pods_leave_nothing(cluster: &Cluster, uids: &[String]) -> Result<()> 
     let state = cluster.lab.state_dir(&NODE).display().to_string();
     let inventory = format!(
         "cat /proc/mounts; tail -n 1 {state}/pods.json; echo; find {state}/pods {state}/projected {state}/sandboxes \
-         /var/log /run /sys/fs/cgroup; ls -l /var/log/containers; ip -o link show type veth | grep master; true"
+         /var/log /run /sys/fs/cgroup; ls -l /var/log/containers; ip -o link show type veth | grep ': litek8s-[0-9]'; true"
     );
     let of_pods = || -> Result<Vec<String>> {
-        let ours = |line: &&str| line.contains(" master ") || uids.iter().any(|uid| line.contains(uid));
+        let ours = |line: &&str| line.contains(" link/ether ") || uids.iter().any(|uid| line.contains(uid));
         Ok(on_node(cluster, &inventory)?.lines().filter(ours).map(str::to_owned).collect())
     };
     let running = of_pods()?;
     let count = |text: &str| running.iter().filter(|line| line.contains(text)).count();
     // Three tokens and a ConfigMap, none of which is a mount of its own.
-    ensure!(count(" master ") == 3 && count("/..data") == 4 && count(" tmpfs ") == 0, "{running:#?}");
+    ensure!(count(" link/ether ") == 3 && count("/..data") == 4 && count(" tmpfs ") == 0, "{running:#?}");
     ensure!(count("/upper") > 0 && count("/sys/fs/cgroup/") > 0, "{running:#?}");
 
     cluster.kubectl.ok(&["delete", "pods", "--all", "--timeout=90s"])?;
