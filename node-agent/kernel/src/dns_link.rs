@@ -22,7 +22,7 @@ use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth};
 
-use crate::links::{allow_forwarding, delete_link, link_named};
+use crate::links::{allow_forwarding, delete_link};
 use crate::rtnl::Rtnl;
 use crate::{KernelError, Link, Links, Netns, TableWatch, TableWriter};
 
@@ -108,10 +108,8 @@ impl DnsLink {
             };
             tolerate(Err(end), &[libc::ENOENT, libc::EAFNOSUPPORT, libc::EOPNOTSUPP])?;
         }
-        // The device goes last, so without it there is no table.
-        if link_named(&rtnl, DNS_DEVICE).await.is_ok() {
-            TableWriter::open(node, DNS_DEVICE)?.remove()?;
-        }
+        // The veth pair ends with its agent, but the table does not.
+        TableWriter::open(node, DNS_DEVICE)?.converge(None)?;
         delete_device(&rtnl).await
     }
 

@@ -194,7 +194,7 @@ impl TableWriter {
     }
 
     /// [`sync`](Self::sync), where `None` stands for no table.
-    pub(super) fn converge(&mut self, desired: Option<&Table>) -> Result<Vec<Change>, KernelError> {
+    pub(crate) fn converge(&mut self, desired: Option<&Table>) -> Result<Vec<Change>, KernelError> {
         for _ in 0..ATTEMPTS {
             let changes = diff(desired, self.read()?.as_ref());
             self.events.handle(self.read_at);
