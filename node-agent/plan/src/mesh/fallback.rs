@@ -88,10 +88,17 @@ impl Fallback {
                 {
                     Self::Direct { trial_ends: now + TRIAL + delay }
                 }
-                Route::Via(_) if !direct && now >= next_trial => match spare_relays().into_iter().next() {
-                    Some(relay) => Self::Spare { relay, trial_ends: now + TRIAL + delay },
-                    None => self.clone(),
-                },
+                // The losses must be this relay's: the controller may just have named it in place of one that failed.
+                Route::Via(_)
+                    if !direct
+                        && now >= next_trial
+                        && (path.lacks_relay() || path.route_losses() >= RELAY_LOSSES) =>
+                {
+                    match spare_relays().into_iter().next() {
+                        Some(relay) => Self::Spare { relay, trial_ends: now + TRIAL + delay },
+                        None => self.clone(),
+                    }
+                }
                 Route::Direct | Route::Unreachable
                     if delivery.works == Some(false)
                         && path.is_down()
