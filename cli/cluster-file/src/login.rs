@@ -35,7 +35,7 @@ pub(crate) struct Ended {
     pub(crate) reason: String,
     /// The lines before that one, unless they have been shown.
     pub(crate) unshown: Vec<String>,
-    /// Those lines, whether or not they have been shown.
+    /// The lines before the last one, whether or not they have been shown.
     pub(crate) earlier: Vec<String>,
     pub(crate) waited: Duration,
 }

@@ -53,7 +53,7 @@ pub(crate) struct Paths {
 
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// These come first, so that a new node can pull its first image.
+    /// The registries are changed first, so that a new node can pull its first image.
     pub(crate) registries: Vec<(usize, RegistriesChange)>,
     /// What brings the API up, if it is down. These run together, because a server is not ready without a quorum.
     pub(crate) start: Vec<Install>,

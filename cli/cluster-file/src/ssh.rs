@@ -14,7 +14,7 @@ use crate::login::Ended;
 /// would hide banners, and why a connection failed.
 const OPTIONS: &str = "-T -a -x -o ConnectTimeout=15 -o ServerAliveInterval=10 -o ServerAliveCountMax=6 \
                        -o RemoteCommand=none -o LogLevel=INFO";
-/// That of [`OPTIONS`], less a margin for timers that are not exact.
+/// The `ConnectTimeout` of [`OPTIONS`], less a margin for timers that are not exact.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(14);
 pub(crate) const NOT_INSTALLED: &str = "failed to run ssh: install OpenSSH's client";
 

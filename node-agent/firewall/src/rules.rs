@@ -77,7 +77,7 @@ pub(crate) enum Hook {
 /// A kind of packet that is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Accept {
-    /// These three are about all links of the cluster: those of pods, the mesh, the tunnels and the DNS server.
+    /// `From`, `To` and `RepliesTo` cover the links of pods, the mesh, the tunnels and the DNS server.
     From,
     To,
     RepliesTo,

@@ -31,7 +31,7 @@ pub enum Wiring {
 }
 
 impl Wiring {
-    /// That of the node's end of a pod's veth pair.
+    /// The wiring of a pod, from the node's end of its veth pair.
     pub fn of(link: &Link) -> Self {
         if link.master.is_some() { Self::Bridged } else { Self::Routed { index: link.index } }
     }
