@@ -33,7 +33,7 @@ impl Objects {
         Ok(Self { nodes, pods, volumes, budgets })
     }
 
-    /// `None` also for a machine that is no node.
+    /// The Node with this name, if it exists and is ready. A witness, for example, has no Node.
     pub(super) fn ready_node(&self, name: &str) -> Option<&Node> {
         self.nodes.iter().find(|node| node.name_any() == name).filter(|node| is_ready(node))
     }
