@@ -1,6 +1,7 @@
 //! BackupConfig: the one object that turns backups on. Only litek8s' own server defines it and acts on it.
 
 mod coverage;
+mod place;
 mod recovery;
 mod status;
 
@@ -10,6 +11,7 @@ use kube::{CustomResource, ResourceExt};
 use serde::{Deserialize, Serialize};
 
 pub use coverage::{NotCovered, State, Verification, Verified};
+pub use place::{CopySpec, Place};
 pub use recovery::{ANNOTATION_RECOVERY_FILE, UNCONFIRMED, recovery_file_stamp};
 pub use status::{Backup, BackupConfigStatus, Damage, Failure, Job, Task};
 
@@ -45,6 +47,10 @@ pub const READY: &str = "Ready";
 pub const BACKED_UP: &str = "BackedUp";
 /// Condition of the BackupConfig: the repository passed its last check, and expired backups were removed.
 pub const MAINTAINED: &str = "Maintained";
+/// Condition of the BackupConfig: the repositories, nodes and Secrets that the spec names are in force.
+pub const APPLIED: &str = "Applied";
+/// Condition of the BackupConfig: the second repository has the last backup of the cluster state and of every claim.
+pub const COPIED: &str = "Copied";
 
 /// Where backups go, when, and how many are kept.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource)]
@@ -61,7 +67,7 @@ pub const MAINTAINED: &str = "Maintained";
 pub struct BackupConfigSpec {
     /// As restic names it: an absolute path, or `sftp:`, `rest:` or `s3:` and a location.
     pub repository: String,
-    /// The node that has the folder. For other repositories, optionally, the node that maintains them.
+    /// The node that has the folder. For other repositories, optionally, the node that reaches and maintains them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// The Secret in [`SECRET_NAMESPACE`].
@@ -86,6 +92,9 @@ pub struct BackupConfigSpec {
     /// Whether the storage refuses to delete files. It is detected if this is not set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub append_only: Option<bool>,
+    /// The second repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<CopySpec>,
 }
 
 // A `Quantity` is a string, although it does not implement `Eq`.
@@ -122,21 +131,24 @@ impl BackupConfig {
 
     /// Whether the server has seen the spec and the request, and every task has succeeded or failed since.
     pub fn is_settled(&self) -> bool {
-        self.current_status().is_some_and(|status| !status.tasks().any(Task::is_active))
+        self.current_status().is_some_and(|status| !status.all_tasks().any(Task::is_active))
     }
 
     /// As [`Self::is_settled`], but it does not wait for the uploads of other claims than these, which may take days.
     pub fn is_settled_for(&self, claims: &[String]) -> bool {
+        let is_done = |status: &BackupConfigStatus| {
+            !status.repository.is_active()
+                && !claims.iter().filter_map(|claim| status.claims.get(claim)).any(Task::is_active)
+        };
+        let is_uploading = |status: &BackupConfigStatus| {
+            status.claims.values().chain([&status.copying]).any(|task| task.job.is_some())
+        };
         self.is_settled()
-            || self.current_status().is_some_and(|status| {
-                !status.repository.is_active()
-                    && !claims.iter().filter_map(|claim| status.claims.get(claim)).any(Task::is_active)
-                    && status.claims.values().any(|task| task.job.is_some())
-            })
+            || self.current_status().is_some_and(|it| it.each().all(is_done) && it.each().any(is_uploading))
     }
 
     /// The status, if the server has seen the spec and the request.
-    fn current_status(&self) -> Option<&BackupConfigStatus> {
+    pub fn current_status(&self) -> Option<&BackupConfigStatus> {
         let request = self.annotations().get(ANNOTATION_REQUEST);
         self.status.as_ref().filter(|status| {
             status.observed_generation == self.metadata.generation

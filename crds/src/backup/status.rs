@@ -7,8 +7,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde::{Deserialize, Serialize};
 
 use super::coverage::{NotCovered, State, Verification, Verified};
+use super::place::Place;
 
-/// What is backed up, what is running, and what has failed.
+/// What is backed up in one repository, what is running, and what has failed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupConfigStatus {
@@ -18,7 +19,8 @@ pub struct BackupConfigStatus {
     /// The `resourceVersion` of the Secret. When it changes, what has failed is retried at once.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub observed_secret_version: String,
-    /// [`READY`](super::READY), [`BACKED_UP`](super::BACKED_UP) and [`MAINTAINED`](super::MAINTAINED).
+    /// [`READY`](super::READY), [`BACKED_UP`](super::BACKED_UP), [`MAINTAINED`](super::MAINTAINED),
+    /// [`APPLIED`](super::APPLIED), and with a second repository [`COPIED`](super::COPIED).
     pub conditions: Vec<Condition>,
     /// The repository that this describes; a folder as `NODE:PATH`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -69,15 +71,44 @@ pub struct BackupConfigStatus {
     /// When the storage last refused to delete expired backups, which shows that it is append-only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_refused_time: Option<Time>,
+    /// The settings with which the repository is opened. A status of 0.4.0 lacks them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_force: Option<Place>,
+    /// Trying the spec's settings, while they differ from `in_force`.
+    #[serde(skip_serializing_if = "Task::is_unused")]
+    pub change: Task,
+    /// The repositories that were in force earlier, the most recent first. They are only read, for restores.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<Place>,
+    /// The status of the second repository. Its claims have jobs of their own only while the first cannot take backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<Box<Self>>,
+    /// In the status of the second repository: copying backups from the first.
+    #[serde(skip_serializing_if = "Task::is_unused")]
+    pub copying: Task,
+    /// In the status of the second repository: when a copy last succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_copy_time: Option<Time>,
 }
 
 impl BackupConfigStatus {
     /// What messages call the content of the server's snapshot.
     pub const CLUSTER_STATE: &str = "the cluster state";
 
-    /// All tasks, in the order of a run.
+    /// The tasks of this repository, in the order of a run.
     pub fn tasks(&self) -> impl Iterator<Item = &Task> {
-        [&self.repository].into_iter().chain(self.claims.values()).chain([&self.server, &self.maintenance])
+        let last = [&self.server, &self.copying, &self.maintenance];
+        [&self.repository].into_iter().chain(self.claims.values()).chain(last)
+    }
+
+    /// The status of each repository: this one, and then that of the second repository.
+    pub fn each(&self) -> impl Iterator<Item = &Self> + Clone {
+        [self].into_iter().chain(self.copy.as_deref())
+    }
+
+    /// The tasks of both repositories, and the trials of new settings.
+    pub fn all_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.each().flat_map(|status| status.tasks().chain([&status.change]))
     }
 
     /// The damage of the repository that was opened last.
@@ -178,6 +209,10 @@ impl Task {
     /// Whether it is pending or running.
     pub fn is_active(&self) -> bool {
         self.pending || self.job.is_some()
+    }
+
+    fn is_unused(&self) -> bool {
+        *self == Self::default()
     }
 }
 

@@ -24,7 +24,7 @@ pub mod timeline;
 pub use damage::{Damage, Repair, name_some};
 pub use exclusions::Exclusions;
 pub use failure::{Failure, Reason};
-pub use job::{Backup, Claim, Job, Restore, Task};
+pub use job::{Backup, Claim, Job, Restore, Source, Task};
 pub use repository::Repository;
 pub use snapshot::{Snapshot, Tags};
 pub use status::{Outcome, Phase, Progress, Saved, Status};

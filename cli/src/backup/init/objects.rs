@@ -48,7 +48,8 @@ impl Objects {
         let secret = self.write_secret(client, file).await;
         let version = secret
             .with_context(|| format!("failed to write the Secret {SECRET_NAMESPACE}/{}", self.secret_name))?;
-        let annotations = json!({ANNOTATION_RECOVERY_FILE: recovery_file_stamp(&version, &file.repository)});
+        let annotations =
+            json!({ANNOTATION_RECOVERY_FILE: recovery_file_stamp([(&*version, &*file.repository)])});
         // Untyped, so that the server fills in the defaults of the other fields.
         let resource = ApiResource::erase::<BackupConfig>(&());
         let configs = Api::<DynamicObject>::all_with(client.clone(), &resource);

@@ -21,16 +21,30 @@ pub struct Job {
     /// The most bytes a second that restic sends to the repository.
     #[serde(default, rename = "uploadLimit", skip_serializing_if = "Option::is_none")]
     pub upload_limit: Option<u64>,
-    /// If the repository has this ID, [`Task::Open`] need not list its snapshots, which saves a run of restic.
+    /// The ID that the repository is expected to have. If it has, [`Task::Open`] does not list its snapshots, which saves a
+    /// run of restic.
     #[serde(default, rename = "knownId", skip_serializing_if = "Option::is_none")]
     pub known_id: Option<String>,
+    /// The repository that [`Task::Copy`] reads. A job that creates a repository takes the chunker parameters from it, so
+    /// that both split files alike, and a copy sends only new data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Box<Source>>,
+}
+
+/// A repository that a job only reads, without a lock.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The node keeps it only in memory.
+    pub repository: Repository,
+    /// The way to it through another node.
+    pub ticket: Option<Ticket>,
 }
 
 impl Job {
     /// `task` on `repository`.
     #[must_use]
     pub fn new(repository: Repository, task: Task) -> Self {
-        Self { repository, task, ticket: None, upload_limit: None, known_id: None }
+        Self { repository, task, ticket: None, upload_limit: None, known_id: None, source: None }
     }
 }
 
@@ -42,6 +56,14 @@ pub enum Task {
     Open {
         /// Creates the repository if the location has none.
         init: bool,
+    },
+    /// Does what [`Self::Open`] does with `init`, and also writes and removes a shared lock, which shows that backups can be
+    /// stored.
+    Try,
+    /// `restic copy` from the job's [source](Job::source). It takes a shared lock, and lists both repositories afterwards.
+    Copy {
+        /// Snapshots of the source, by the beginnings of their IDs. Without any, the job only lists.
+        ids: Vec<String>,
     },
     /// Backs up claims as of one moment.
     Backup(Backup),

@@ -48,6 +48,9 @@ pub struct Repository {
     pub location: String,
     /// The node that has the folder. Without one, it is on the machine that runs restic.
     pub node: Option<String>,
+    /// The node in charge of a remote repository. It is not in `node`, which an agent of 0.4.0 takes for a folder's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    via: Option<String>,
     secret: BTreeMap<String, String>,
 }
 
@@ -58,8 +61,9 @@ impl Repository {
         node: Option<&str>,
         secret: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<[u8]>)>,
     ) -> Result<Self, Failure> {
-        let node = node.filter(|_| location.starts_with('/')).map(str::to_owned);
-        let mut repository = Self { location: location.to_owned(), node, secret: BTreeMap::new() };
+        let repository =
+            Self { location: location.to_owned(), node: None, via: None, secret: BTreeMap::new() };
+        let mut repository = repository.with_keeper(node);
         for (key, value) in secret.into_iter().filter(|(key, _)| KEYS.contains(&key.as_ref())) {
             let key = key.as_ref();
             let text = str::from_utf8(value.as_ref()).ok().filter(|text| !text.contains('\0'));
@@ -92,6 +96,19 @@ impl Repository {
         }
     }
 
+    /// The node in charge, which has the folder, or reaches the remote repository for the other nodes.
+    #[must_use]
+    pub fn keeper(&self) -> Option<&str> {
+        self.node.as_deref().or(self.via.as_deref())
+    }
+
+    /// The same location and credentials, with another [keeper](Self::keeper).
+    #[must_use]
+    pub fn with_keeper(mut self, node: Option<&str>) -> Self {
+        *(if self.is_folder() { &mut self.node } else { &mut self.via }) = node.map(str::to_owned);
+        self
+    }
+
     /// Whether the location is a path.
     #[must_use]
     pub fn is_folder(&self) -> bool {
@@ -108,7 +125,7 @@ impl Repository {
 impl std::fmt::Debug for Repository {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut fields = formatter.debug_struct("Repository");
-        fields.field("location", &self.location).field("node", &self.node).finish_non_exhaustive()
+        fields.field("location", &self.location).field("node", &self.keeper()).finish_non_exhaustive()
     }
 }
 

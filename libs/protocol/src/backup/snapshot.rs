@@ -29,13 +29,27 @@ pub struct Snapshot {
     pub time: Time,
     /// What it holds.
     pub tags: Tags,
+    /// The hash of its content. A node of 0.4.0 leaves it empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub tree: String,
 }
 
 impl Snapshot {
     /// The snapshot `id`.
     #[must_use]
     pub fn new(id: String, time: Time, tags: Tags) -> Self {
-        Self { id, time, tags }
+        Self { id, time, tags, tree: String::new() }
+    }
+
+    /// Whether both are the same backup. `restic copy` gives a snapshot another ID. Any node that may add to a repository can
+    /// write any tags, but other content has another tree.
+    #[must_use]
+    pub fn is_same_backup(&self, other: &Self) -> bool {
+        self.id == other.id
+            || (!self.tree.is_empty()
+                && self.tree == other.tree
+                && self.time == other.time
+                && self.tags == other.tags)
     }
 
     /// The path of its content.

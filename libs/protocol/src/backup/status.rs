@@ -73,10 +73,13 @@ impl Progress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Outcome {
-    /// Of `Open` and `Repair`.
+    /// Of `Open`, `Try`, `Copy` and `Repair`.
     pub repository_id: String,
-    /// Of `Open` and `Repair`: the snapshots of litek8s, partial ones too, the oldest first.
+    /// Of the same tasks: the snapshots of litek8s, partial ones too, the oldest first.
     pub snapshots: Vec<Snapshot>,
+    /// Of `Copy`: the snapshots of its source, in the same form.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub source_snapshots: Vec<Snapshot>,
     /// Of `Backup`, one for each claim, and of `StoreServer`.
     pub saved: Vec<Saved>,
     /// Of `Measure`: the bytes that reading all data would transfer.
