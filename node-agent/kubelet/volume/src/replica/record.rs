@@ -145,13 +145,19 @@ pub(super) fn invalid() -> io::Error {
 
 impl Record {
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        self.append_to(&mut bytes)?;
+        out.write_all(&bytes)
+    }
+
+    pub(super) fn append_to(&self, bytes: &mut Vec<u8>) -> io::Result<()> {
         let length = self.encoded_len();
         let header = u32::try_from(length).ok().filter(|_| length <= MAX_RECORD);
         let header = header.ok_or_else(|| io::Error::other("its path or its attributes are too long"))?;
-        let mut bytes = Vec::with_capacity(length + 4);
+        bytes.reserve(length + 4);
         bytes.extend_from_slice(&header.to_be_bytes());
-        self.encode(&mut bytes);
-        out.write_all(&bytes)
+        self.encode(bytes);
+        Ok(())
     }
 
     /// Every place in the result consists of plain names.

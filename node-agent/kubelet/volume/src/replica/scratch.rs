@@ -7,6 +7,7 @@ use std::path::Path;
 
 use rustix::fs::{MemfdFlags, Mode, OFlags, memfd_create, open, statvfs};
 
+use super::record::Record;
 use crate::archive::format::Size;
 use crate::mirror::check_room;
 
@@ -46,6 +47,16 @@ impl<'a> Spool<'a> {
         Self { directory, file: None, buffer: Vec::new() }
     }
 
+    pub(super) fn put(&mut self, record: &Record) -> io::Result<()> {
+        if self.buffer.len() >= SPOOL_BUFFER {
+            self.spill().map_err(|error| {
+                let directory = self.directory.display();
+                io::Error::new(error.kind(), format!("failed to keep the changes in {directory}: {error}"))
+            })?;
+        }
+        record.append_to(&mut self.buffer)
+    }
+
     pub(super) fn send(self, out: &mut dyn Write) -> io::Result<()> {
         if let Some(mut file) = self.file {
             file.rewind()?;
@@ -60,23 +71,6 @@ impl<'a> Spool<'a> {
         check_room(file.as_fd())?;
         file.write_all(&self.buffer)?;
         self.buffer.clear();
-        Ok(())
-    }
-}
-
-impl Write for Spool<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() >= SPOOL_BUFFER {
-            self.spill().map_err(|error| {
-                let directory = self.directory.display();
-                io::Error::new(error.kind(), format!("failed to keep the changes in {directory}: {error}"))
-            })?;
-        }
-        self.buffer.extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
