@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
@@ -10,13 +11,11 @@ use litek8s_client::{Backoff, Client, FIELD_MANAGER};
 use litek8s_protocol::fence::LEASE_NAMESPACE;
 use litek8s_protocol::local_path::standby::node::{REPORTS, Report};
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::host::Host;
 use crate::objects::REQUEST_TIMEOUT;
 
-/// How often the reports are compared with the time.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the first report waits for a disk.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -36,7 +35,8 @@ async fn keep_written(host: &Host) {
     loop {
         // A new Node has a new Lease.
         let uid = node.borrow_and_update().as_ref().and_then(|node| node.uid());
-        let current = (uid, host.standbys.reports());
+        let (reports, valid_until) = host.standbys.reports();
+        let current = (uid, reports);
         if current.0.is_some() && written.as_ref() != Some(&current) {
             if let Err(error) = write(&host.client, &current.1).await {
                 if !current.1.is_empty() && !std::mem::replace(&mut is_failing, true) {
@@ -49,12 +49,11 @@ async fn keep_written(host: &Host) {
             }
             (backoff, is_failing) = (BACKOFF, false);
         }
-        let is_timed = kept.borrow().values().any(|kept| kept.link.is_some() || kept.failure.is_some());
         written = Some(current);
         tokio::select! {
             _ = kept.changed() => {}
             _ = node.changed() => {}
-            () = sleep(CHECK_INTERVAL), if is_timed => {}
+            Some(()) = OptionFuture::from(valid_until.map(|time| sleep_until(time.into()))) => {}
         }
     }
 }

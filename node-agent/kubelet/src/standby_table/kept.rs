@@ -90,8 +90,12 @@ impl LinkState {
         Self { since: now, gap: Duration::ZERO, idle_since: None, cause: None, counters, progress: None }
     }
 
+    fn next_sample(&self) -> Instant {
+        self.progress.map_or(self.since, |it| it.time) + PROGRESS_INTERVAL
+    }
+
     fn sample(&mut self, now: Instant) {
-        if now >= self.progress.map_or(self.since, |it| it.time) + PROGRESS_INTERVAL {
+        if now >= self.next_sample() {
             let Counters { total, copied, verified, received } = &*self.counters;
             let [total, copied, verified, received] =
                 [total, copied, verified, received].map(|it| it.load(Ordering::Relaxed));
@@ -114,7 +118,7 @@ impl Kept {
             .failure
             .as_ref()
             .filter(|(since, _)| failed_until - *since >= FAILURE_DELAY && silence < Some(MAX_GAP));
-        let late = link.filter(|link| link.gap.max(now - link.since) > MAX_GAP);
+        let late = link.filter(|link| link.gap.max(now - link.since) >= MAX_GAP);
         let behind = failure.map(|(_, cause)| cause.clone()).or_else(|| self.explain_delay(late?));
         let progress = link.filter(|link| link.cause.is_none()).and_then(|link| link.progress);
         let progress = progress.map(|progress| progress.to_string());
@@ -134,6 +138,14 @@ impl Kept {
         }
     }
 
+    /// The next time at which the report may change by itself.
+    fn valid_until(&self, now: Instant) -> Option<Instant> {
+        let of_link =
+            self.link.iter().flat_map(|it| [it.since + IDLE_TIMEOUT, it.since + MAX_GAP, it.next_sample()]);
+        let of_failure = self.failure.as_ref().map(|(since, _)| *since + FAILURE_DELAY);
+        of_link.chain(of_failure).filter(|time| *time > now).min()
+    }
+
     /// `None` for a first copy, which may take as long as it needs.
     fn explain_delay(&self, link: &LinkState) -> Option<String> {
         let slow = "rounds take long, because the volume changes faster than the link or a disk can follow";
@@ -149,14 +161,16 @@ impl Kept {
 }
 
 impl Standbys {
-    /// By group.
-    pub(crate) fn reports(&self) -> BTreeMap<String, Report> {
+    /// The reports by group, and the next time at which one may change by itself.
+    pub(crate) fn reports(&self) -> (BTreeMap<String, Report>, Option<Instant>) {
         let now = Instant::now();
         self.kept.send_if_modified(|all| {
             all.values_mut().filter_map(|kept| kept.link.as_mut()).for_each(|link| link.sample(now));
             false
         });
-        self.kept.borrow().iter().map(|(group, kept)| (group.clone(), kept.report(now))).collect()
+        let all = self.kept.borrow();
+        let reports = all.iter().map(|(group, kept)| (group.clone(), kept.report(now))).collect();
+        (reports, all.values().filter_map(|kept| kept.valid_until(now)).min())
     }
 
     /// Its part of `/metrics`.
@@ -225,6 +239,25 @@ mod tests {
         assert!(slow.report(now).message.starts_with("no round advances"));
         slow.link.as_mut().unwrap().cause = Some("the pause".to_owned());
         assert_eq!(slow.report(now).message, "the pause");
+    }
+
+    #[test]
+    fn a_report_changes_only_at_the_times_that_it_has_announced() {
+        let start = Instant::now();
+        let mut idle = following(start);
+        idle.link.as_mut().unwrap().idle_since = at(20);
+        let failing = Kept { failure: Some((start, "the disk is full".to_owned())), ..following(start) };
+        assert_eq!(idle.valid_until(start), Some(start + IDLE_TIMEOUT));
+        for mut kept in [idle, Kept { link: None, ..failing.clone() }, failing, Kept::default()] {
+            let (mut report, mut valid_until) = (kept.report(start), kept.valid_until(start));
+            for now in (1..100).map(|second| start + Duration::from_secs(second)) {
+                kept.link.iter_mut().for_each(|link| link.sample(now));
+                if valid_until.is_some_and(|time| time <= now) {
+                    (report, valid_until) = (kept.report(now), kept.valid_until(now));
+                }
+                assert_eq!(kept.report(now), report, "after {:?}", now - start);
+            }
+        }
     }
 
     #[test]
