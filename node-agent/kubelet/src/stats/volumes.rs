@@ -6,7 +6,8 @@
 //!   `kubelet_volume_stats_used_bytes`, `kubelet_volume_stats_inodes`, `kubelet_volume_stats_inodes_free`,
 //!   `kubelet_volume_stats_inodes_used`, `kubelet_volume_stats_health_status_abnormal`: The file system of each PVC.
 //!   For a `local-path` volume, the bytes are those of the volume and its PVC, unless its disk has less left than the
-//!   PVC, or has less than 15 % free and is fuller than the PVC.
+//!   PVC, or has less than 15 % free and is fuller than the PVC. They are absent until the volume has been measured, unless
+//!   its disk has less than 15 % free.
 
 use std::collections::BTreeMap;
 
@@ -60,11 +61,10 @@ impl VolumeSample {
         views.retain(|view| view.sandbox.is_some() && has_claim_or_csi_volume(&view.pod));
         let pods = views.into_iter().map(|view| async move {
             let mut volumes = view.volumes.stats(&view.pod).await;
-            for volume in &mut volumes {
+            for volume in volumes.iter_mut().filter(|volume| volume.is_local_path) {
                 let claim = volume.claim.as_ref().map(|claim| format!("{}/{claim}", namespace(&view.pod)));
-                if let Some(fill) = claim.and_then(|claim| host.claim_fills.borrow().get(&claim).copied()) {
-                    volume.bytes = volume.bytes.map(|disk| super::fill::shown(fill, disk));
-                }
+                let fill = claim.and_then(|claim| host.claim_fills.borrow().get(&claim).copied());
+                volume.bytes = volume.bytes.and_then(|disk| super::fill::shown(fill, disk));
             }
             (uid(&view.pod).to_owned(), (namespace(&view.pod).to_owned(), volumes))
         });

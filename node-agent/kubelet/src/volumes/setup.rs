@@ -151,6 +151,7 @@ impl PodVolumes {
         public_name: String,
     ) -> Result<MountedVolume, String> {
         let plugin = backing.plugin();
+        let is_local_path = matches!(backing, Backing::Local { local_path: Some(_), .. });
         let is_shared = self.state().shared.contains(&volume.name);
         let mounted = backing.set_up(&self.dir, volume.name.clone(), fs_group(pod), is_shared).await?;
         if let Some(plugin) = plugin {
@@ -158,7 +159,7 @@ impl PodVolumes {
             self.dir.publish(move |public| public.bind(plugin, &public_name, &source)).await;
         }
         if let Some(claim) = claim_name(name(pod), volume).filter(|_| !mounted.block) {
-            let measured = || Measured::new(claim, mounted.path.clone());
+            let measured = || Measured::new(claim, is_local_path, mounted.path.clone());
             self.state().measured.entry(volume.name.clone()).or_insert_with(measured);
         }
         Ok(mounted)

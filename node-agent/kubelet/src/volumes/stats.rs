@@ -50,6 +50,8 @@ pub(crate) struct VolumeStats {
     /// Its name in the pod.
     pub(crate) name: String,
     pub(crate) claim: Option<String>,
+    /// Whether it is a volume of `local-path`, whose amounts here are those of its whole disk.
+    pub(crate) is_local_path: bool,
     pub(crate) bytes: Option<Amounts>,
     pub(crate) inodes: Option<Amounts>,
     pub(crate) abnormal: Option<bool>,
@@ -61,7 +63,14 @@ impl From<litek8s_plugins::csi::VolumeStats> for VolumeStats {
     ) -> Self {
         let amounts =
             |litek8s_plugins::csi::Usage { total, used, available, .. }| Amounts { total, used, available };
-        Self { name, claim, bytes: bytes.map(amounts), inodes: inodes.map(amounts), abnormal }
+        Self {
+            name,
+            claim,
+            is_local_path: false,
+            bytes: bytes.map(amounts),
+            inodes: inodes.map(amounts),
+            abnormal,
+        }
     }
 }
 
@@ -69,13 +78,14 @@ impl From<litek8s_plugins::csi::VolumeStats> for VolumeStats {
 #[derive(Clone)]
 pub(super) struct Measured {
     claim: String,
+    is_local_path: bool,
     /// Locked during a measurement, so that a file system that does not answer takes one thread.
     path: Arc<Mutex<PathBuf>>,
 }
 
 impl Measured {
-    pub(super) fn new(claim: String, path: PathBuf) -> Self {
-        Self { claim, path: Arc::new(Mutex::new(path)) }
+    pub(super) fn new(claim: String, is_local_path: bool, path: PathBuf) -> Self {
+        Self { claim, is_local_path, path: Arc::new(Mutex::new(path)) }
     }
 }
 
@@ -102,7 +112,8 @@ impl PodVolumes {
         // The task outlives the request, for the warning's sake.
         let task = tokio::spawn(warning.during(pod_dir::blocking(move || file_system(&path))));
         let [bytes, inodes] = task.await.ok()?.ok()?.map(Some);
-        Some(VolumeStats { name, claim: Some(volume.claim), bytes, inodes, abnormal: None })
+        let Measured { claim, is_local_path, .. } = volume;
+        Some(VolumeStats { name, claim: Some(claim), is_local_path, bytes, inodes, abnormal: None })
     }
 
     /// Measures the pod's `emptyDir` volumes on disk, by walking them. Those in memory are bounded by the kernel.
