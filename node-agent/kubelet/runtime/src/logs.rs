@@ -4,6 +4,7 @@
 //! The supervisor alone writes. It rotates `0.log` to `0.log.1`, `0.log.2` …: a higher number is newer, and a file never
 //! changes its number.
 
+mod order;
 mod reader;
 mod writer;
 

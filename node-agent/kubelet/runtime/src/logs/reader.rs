@@ -17,7 +17,7 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 
-use super::{Options, Stream, rotated};
+use super::{Options, Stream, order, rotated};
 
 /// The bytes read at once; more than the longest record.
 const CHUNK: u64 = 64 * 1024;
@@ -111,11 +111,8 @@ impl<'a> Record<'a> {
         wanted.is_none_or(|wanted| wanted == stream).then_some(record)
     }
 
-    fn is_before(&self, time: Timestamp) -> bool {
-        str::from_utf8(self.time)
-            .ok()
-            .and_then(|text| text.parse::<Timestamp>().ok())
-            .is_none_or(|own| own < time)
+    fn timestamp(&self) -> Option<Timestamp> {
+        str::from_utf8(self.time).ok()?.parse().ok()
     }
 }
 
@@ -160,6 +157,31 @@ impl Segment {
         bytes.truncate(read);
         Ok(bytes)
     }
+
+    /// Moves `start`, the offset of a record, over records from before `since`. A binary search stops about a chunk short of
+    /// the first later record, or earlier where it meets damage.
+    fn skip_before(&self, mut start: u64, since: Timestamp) -> io::Result<u64> {
+        let mut end = if order::is_marked(&self.file) { self.length } else { start };
+        while end.saturating_sub(start) > CHUNK {
+            let middle = start.midpoint(end);
+            match self.first_record(middle, CHUNK.min(end - middle))? {
+                Some((offset, time)) if time < since => start = offset,
+                Some(_) | None => end = middle,
+            }
+        }
+        Ok(start)
+    }
+
+    /// The offset and the time of the first intact record that begins after `offset`, and ends within `length` bytes.
+    fn first_record(&self, mut offset: u64, length: u64) -> io::Result<Option<(u64, Timestamp)>> {
+        let chunk = self.read(offset, length)?;
+        let lines = chunk.split_inclusive(|byte| *byte == b'\n').map(|line| {
+            offset += line.len() as u64;
+            (offset - line.len() as u64, line)
+        });
+        // The chunk may begin within a text that looks like a record.
+        Ok(lines.skip(1).find_map(|(start, line)| Some((start, Record::parse(line, None)?.timestamp()?))))
+    }
 }
 
 struct Reader {
@@ -185,7 +207,15 @@ impl Reader {
             None => (0, 0),
         };
         segments.drain(..first);
-        Ok(Self { path, options, following, segments, offset, within_line: [false; 2] })
+        let mut reader = Self { path, options, following, segments, offset: 0, within_line: [false; 2] };
+        reader.seek(offset).map(|()| reader)
+    }
+
+    /// Continues in the first segment at `offset`, or later if the records there are too old.
+    fn seek(&mut self, offset: u64) -> io::Result<()> {
+        let search = self.segments.front().zip(self.options.since);
+        self.offset = search.map_or(Ok(offset), |(segment, since)| segment.skip_before(offset, since))?;
+        Ok(())
     }
 
     /// The text of the next records, which is empty if none is selected. `None` at the present end of the log.
@@ -203,7 +233,7 @@ impl Reader {
             self.offset += CHUNK;
         } else if self.segments.len() > 1 {
             self.segments.pop_front();
-            self.offset = 0;
+            self.seek(0)?;
         } else if !self.following || !self.find_newer_segments()? {
             return Ok(None);
         }
@@ -228,7 +258,7 @@ impl Reader {
         let mut text = Vec::new();
         for line in records.split_inclusive(|byte| *byte == b'\n') {
             let Some(record) = Record::parse(line, self.options.stream) else { continue };
-            if self.options.since.is_some_and(|since| record.is_before(since)) {
+            if self.options.since.is_some_and(|since| record.timestamp().is_none_or(|time| time < since)) {
                 continue;
             }
             let within_line =

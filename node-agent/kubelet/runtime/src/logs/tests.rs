@@ -1,6 +1,7 @@
 //! The writer and the reader together, on real files.
 
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 
 use futures::{FutureExt, TryStreamExt};
 
@@ -11,7 +12,8 @@ fn at(second: i64) -> Timestamp {
 }
 
 fn writer(rotation: Rotation) -> (tempfile::TempDir, PathBuf, LogWriter) {
-    let dir = tempfile::tempdir().unwrap();
+    // Before Linux 6.6, a tmpfs has no extended attributes.
+    let dir = tempfile::tempdir_in("/var/tmp").unwrap();
     let path = dir.path().join("web/0.log");
     let writer = LogWriter::open(&path, rotation).unwrap();
     (dir, path, writer)
@@ -45,6 +47,56 @@ async fn lines_are_joined_per_stream_and_selected() {
     let errors = Options { stream: Some(Stream::Stderr), timestamps: true, tail_lines: Some(1), ..all };
     assert_eq!(text(&path, errors).await, "1970-01-01T00:00:02.000000000Z \n");
     assert_eq!(tail(&path, 80, 6).await.unwrap(), b"o\nrest");
+}
+
+#[tokio::test]
+async fn since_reads_no_old_part_of_any_file() {
+    let (_dir, path, mut log) = writer(Rotation { max_bytes: 300_000, max_files: 5 });
+    for second in 0..200 {
+        log.write(Stream::Stdout, numbers(second * 100..second * 100 + 100).as_bytes(), at(second.into()));
+    }
+    // A reader that looked at the first record of a file would now select it.
+    for file in rotated(&path).unwrap().into_iter().map(|(_, file)| file).chain([path.clone()]) {
+        if file.metadata().unwrap().len() > 200_000 {
+            std::fs::File::options().write(true).open(file).unwrap().write_all_at(b"2", 0).unwrap();
+        }
+    }
+    assert_eq!(text(&path, Options::default()).await.lines().count(), 20_000);
+    let since = Options { since: Some(at(190)), ..Options::default() };
+    assert_eq!(text(&path, since).await, numbers(19_000..20_000));
+    assert_eq!(text(&path, Options { tail_lines: Some(5), ..since }).await, numbers(19_995..20_000));
+    assert_eq!(text(&path, Options { tail_lines: Some(9000), ..since }).await, numbers(19_000..20_000));
+}
+
+#[tokio::test]
+async fn since_selects_by_the_time_of_each_record_whatever_the_clock_has_done() {
+    let clocks: [fn(i64) -> i64; 4] = [
+        |step| step,
+        |step| if step == 7 { 1000 } else { step },
+        |step| if step < 25 { step } else { step - 20 },
+        |step| 40 - step,
+    ];
+    for (number, clock) in clocks.into_iter().enumerate() {
+        let rotation = Rotation { max_bytes: 500_000, max_files: 9 };
+        let (_dir, path, mut log) = writer(rotation);
+        // Each line takes two records, and quotes older ones.
+        let line = |step| format!("{step} {}\n", "1960-01-01T00:00:00Z stdout F ".repeat(1000));
+        for step in 0..40 {
+            if step == 25 {
+                log = LogWriter::open(&path, rotation).unwrap();
+            }
+            log.write(Stream::Stdout, line(step).as_bytes(), at(clock(step)));
+            if step == 9 {
+                let mut file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
+                file.write_all(&[&vec![0; 150_000][..], b"\nnow stdout F damaged\n"].concat()).unwrap();
+            }
+        }
+        for since in [0, 3, 8, 12, 19, 24, 39, 41] {
+            let expected: String = (0..40).filter(|step| clock(*step) >= since).map(line).collect();
+            let found = text(&path, Options { since: Some(at(since)), ..Options::default() }).await;
+            assert!(found == expected, "clock {number}, since {since}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
+use super::order::Order;
 use super::{Rotation, Stream, rotated};
 use crate::error::missing_is_ok;
 
@@ -23,6 +24,7 @@ pub(crate) struct LogWriter {
     rotation: Rotation,
     file: File,
     size: u64,
+    order: Order,
     /// The unfinished line of each stream.
     partial: [Vec<u8>; 2],
     /// The bytes of records lost since the last successful write.
@@ -33,7 +35,16 @@ impl LogWriter {
     pub(crate) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
         let file = open(path)?;
         let size = file.metadata()?.len();
-        Ok(Self { path: path.to_owned(), rotation, file, size, partial: Default::default(), dropped: 0 })
+        let order = Order::begin(&file, size);
+        Ok(Self {
+            path: path.to_owned(),
+            rotation,
+            file,
+            size,
+            order,
+            partial: Default::default(),
+            dropped: 0,
+        })
     }
 
     /// Logs the complete lines of `bytes`, and keeps the rest.
@@ -76,22 +87,23 @@ impl LogWriter {
             return;
         }
         let written = if self.dropped == 0 {
-            self.try_append(records)
+            self.try_append(records, now)
         } else {
             let notice =
                 format!("litek8s: {} bytes of this log could not be written and were dropped", self.dropped);
             let mut batch = Vec::new();
             push(&mut batch, &prefix(Stream::Stderr, now), b'F', notice.as_bytes());
             batch.extend_from_slice(records);
-            self.try_append(&batch)
+            self.try_append(&batch, now)
         };
         self.dropped = if written.is_ok() { 0 } else { self.dropped.saturating_add(records.len()) };
     }
 
-    fn try_append(&mut self, records: &[u8]) -> io::Result<()> {
+    fn try_append(&mut self, records: &[u8], now: Timestamp) -> io::Result<()> {
         if self.size > 0 && self.size + records.len() as u64 > self.rotation.max_bytes {
             self.rotate()?;
         }
+        self.order.advance(&self.file, now)?;
         if let Err(error) = self.file.write_all(records) {
             // Half a record would spoil the next one.
             self.file.set_len(self.size.min(self.file.metadata()?.len()))?;
@@ -111,6 +123,7 @@ impl LogWriter {
         }
         self.file = open(&self.path)?;
         self.size = 0;
+        self.order = Order::begin(&self.file, 0);
         Ok(())
     }
 }
