@@ -5,7 +5,9 @@ probes.
 The server is on the client's loopback. Upstream's kubelet does not authenticate its API server. The delayed line is a
 pair of TUN devices, which loses nothing and has no rate limit. A log line has 55 bytes. A pull lasts from `kubectl
 create` until the pod is ready; its registry is on the node's loopback, and each image has two new layers in gzip. Each
-probed pod has an HTTP and an exec probe every 5 s, and the CPU time includes the control plane.
+probed pod has an HTTP and an exec probe every 5 s, and the CPU time includes the control plane. `kubectl logs --since`
+follows the writing of the log lines, and selects none of them. Upstream does not read rotated files, so it may have
+less to read.
 """
 
 import contextlib
@@ -35,6 +37,8 @@ ROUNDS = int(os.environ.get("ROUNDS", 5))
 FEWER_ROUNDS = min(ROUNDS, 3)
 MEGABYTES = int(os.environ.get("MEGABYTES", 200))
 SIZE = MEGABYTES * 1_000_000
+# The parts to measure, separated by commas.
+ONLY = os.environ.get("ONLY", "streams,delayed,logs,pulls,probes").split(",")
 ROUND_TRIP_MS = 40
 # Seconds until open connections have adapted to the delay: BBR remembers the shortest round trip for ten.
 ADAPT = 11
@@ -113,6 +117,10 @@ def logs(cluster: Cluster) -> Samples:
     command = shlex.join([*cluster.kubectl_command, "exec", "files", "--", "sh", "-c", script])
     for _ in range(ROUNDS):
         yield "a million log lines", timed(command, "")
+    since = shlex.join([*cluster.kubectl_command, "logs", "files", "--since=1s"])
+    eventually("the last line to be a second old", lambda: timed(f"{since} | wc -c", 0))
+    for _ in range(ROUNDS):
+        yield "the last second of that log", timed(f"{since} | wc -c", 0)
 
 
 def machine_cpu() -> float:
@@ -150,13 +158,14 @@ def measure(binary: Path | None, images: Repositories) -> dict[str, float]:
     with contextlib.ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("{nodes: 1}") if binary else upstream_with_defaults(cleanup, nodes=1)
         start_file_server(cluster)
-        for part in (
-            streams(cluster),
-            delayed_streams(cluster),
-            logs(cluster),
-            pulls(cluster, images),
-            probes(cluster),
-        ):
+        parts = {
+            "streams": streams(cluster),
+            "delayed": delayed_streams(cluster),
+            "logs": logs(cluster),
+            "pulls": pulls(cluster, images),
+            "probes": probes(cluster),
+        }
+        for part in [parts[name] for name in ONLY]:
             for name, sample in part:
                 print(f"{type(cluster).__name__}: {name}: {sample:.0f} ms", file=sys.stderr)
                 rows.setdefault(name, []).append(sample)
@@ -164,7 +173,7 @@ def measure(binary: Path | None, images: Repositories) -> dict[str, float]:
 
 
 def compare(binary: Path) -> Table:
-    names = [f"app-{number}" for number in range(FEWER_ROUNDS)]
+    names = [f"app-{number}" for number in range(FEWER_ROUNDS) if "pulls" in ONLY]
     images: Repositories = {name: (push_image(name), Request.serve) for name in names}
     # Upstream's comes last, since it takes this process into a network of its own.
     ours, theirs = measure(binary, images), measure(None, images)

@@ -12,7 +12,9 @@ from pathlib import Path
 from harness.programs import BUSYBOX, CONTAINERD, INIT, KUBELET, ROOT, prepare_process, run
 
 # The variables of the environment that change a benchmark. A result records those that are set.
-SETTINGS = "APPLICATIONS DAYS IDLE LIMIT MEGABYTES NODES POLICY_SAMPLES ROUNDS SILENCES UPSTREAM_ROUNDS WINDOW".split()
+SETTINGS = (
+    "APPLICATIONS DAYS IDLE LIMIT MEGABYTES NODES ONLY POLICY_SAMPLES ROUNDS SILENCES UPSTREAM_ROUNDS WINDOW"
+).split()
 UPSTREAM = ("litek8s", "upstream")
 
 # A text stands for what one number cannot say, such as "over 60 s". It includes its unit.
