@@ -1,8 +1,12 @@
-"""Standby copies between two nodes of a LAN. pgbench runs as fast as it can on a database of 1 GB, first without a
-standby and then with one. The standby's node has one core, and everything else shares the other. The data that a death
-would lose is the standby's age, sampled twice a second during that run. Then the node is drained twice, and loses its
-power once. The other rows come from volumes that nothing writes to, on new clusters. The backups go to a folder of
-the volume's node, and each figure is the fastest of four runs of the whole command.
+"""Standby copies between two nodes of a LAN. pgbench runs as fast as it can on a database of 1 GB: without a
+standby, with one, and again without. The standby's node has one core, and the rest of the cluster shares the other.
+Both nodes use the same disk. The data that a death would lose is the standby's age, sampled twice a second during its
+run. The other rows come from new clusters. In one, the database's node is drained twice and loses its power once. In
+the others, nothing writes to the volumes. The backups go to a folder of the volume's node, and each figure is the
+fastest of four runs of the whole command.
+
+Each run of pgbench begins with a checkpoint and a sync. Its first 10 s do not count, so that it has only rounds of
+full size. The runs without a standby count by their mean, and the node's metrics are read just as often during them.
 
 A drain's downtime lasts from the end of the old PostgreSQL to the first command of the new container. At the death, the
 loss is the time from the newest transaction that survived to the power cut. The pause is the mean of those that the
@@ -17,8 +21,9 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from pathlib import Path
-from statistics import quantiles
+from statistics import mean, quantiles
 from tempfile import TemporaryDirectory
 
 from harness.client import Client, Json, condition
@@ -38,6 +43,9 @@ STANDBY = "litek8s.dev/standby"
 # pgbench's tables and indexes have this size for each unit of its scale.
 MEGABYTES_PER_SCALE = 15
 SAMPLE_INTERVAL = 0.5
+# The seconds between two rounds of a standby.
+ROUND_INTERVAL = 10
+PAUSE = "litek8s_standby_pause_seconds_total"
 FEW_FILES = 200
 CHANGES = 3
 # It notes the machine's uptime before PostgreSQL starts, and after it has ended.
@@ -57,10 +65,20 @@ def await_standbys(cluster: DevCluster, claims: list[str]) -> None:
     cluster.kubectl("wait", *names, "--for=condition=litek8s.dev/Standby", f"--timeout={TIMEOUT}s")
 
 
+@dataclass(frozen=True)
+class Run:
+    """What one run of pgbench has shown."""
+
+    transactions_per_second: float
+    # Of the standby, if there was one.
+    ages: list[float]
+    paused_share: float
+
+
 class Database:
     """A fenced PostgreSQL, which begins on node-1."""
 
-    def __init__(self, cluster: DevCluster) -> None:
+    def __init__(self, cluster: DevCluster, megabytes: int) -> None:
         self._cluster, self._client = cluster, Client(cluster.kubeconfig, TIMEOUT)
         container = {
             "name": "postgres",
@@ -79,6 +97,7 @@ class Database:
         cluster.create(manifest("apps/v1/StatefulSet", "db", spec))
         self.await_answer("node-1")
         cluster.kubectl("uncordon", "node-2")
+        self.shell(f"pgbench --initialize --init-steps=dtGvp --scale={max(1, megabytes // MEGABYTES_PER_SCALE)}")
 
     def shell(self, script: str) -> str:
         return self._cluster.kubectl("exec", "db-0", "--", "sh", "-ec", script)
@@ -99,6 +118,11 @@ class Database:
         self._cluster.kubectl("annotate", "pvc/data-db-0", f"{STANDBY}=true", f"{STANDBY}-max-loss=10m")
         self.await_standby("node-2")
 
+    def unprotect(self) -> None:
+        self._cluster.kubectl("annotate", "--overwrite", "pvc/data-db-0", f"{STANDBY}=false")
+        path = "/api/v1/nodes/node-2/proxy/metrics"
+        wait_for("the standby's end", lambda: "data-db-0" not in self._client.connect().send("GET", path))
+
     def await_standby(self, node: str) -> None:
         """Until it has caught up with what was written before the call."""
         began = time.monotonic()
@@ -110,10 +134,26 @@ class Database:
     def age(self, node: str) -> float:
         return metric(self._client, node, "litek8s_standby_age_seconds", "data-db-0")
 
-    def throughput(self, seconds: int) -> float:
+    def paused(self) -> float:
+        """Seconds so far."""
+        with suppress(LookupError):
+            return metric(self._client, "node-1", PAUSE, "data-db-0")
+        return 0
+
+    def run_pgbench(self, seconds: int) -> Run:
         """Each run begins at a checkpoint, so that it writes as many whole pages to the log as any other."""
-        output = self.shell(f"psql -c checkpoint; pgbench --no-vacuum --client=4 --time={seconds}")
-        return float(re.findall(r"^tps = (\S+)", output, re.MULTILINE)[0])
+        pgbench = "pgbench --no-vacuum --client=4 --time="
+        self.shell("psql -c checkpoint")
+        os.sync()
+        self.shell(f"{pgbench}{ROUND_INTERVAL}")
+        with ThreadPoolExecutor(1) as pool:
+            paused, load, ages = self.paused(), pool.submit(self.shell, f"{pgbench}{seconds}"), []
+            while not load.done():
+                with suppress(LookupError):
+                    ages.append(self.age("node-2"))
+                time.sleep(SAMPLE_INTERVAL)
+        rate = float(re.findall(r"^tps = (\S+)", load.result(), re.MULTILINE)[0])
+        return Run(rate, ages, (self.paused() - paused) / seconds)
 
     def start_load(self) -> None:
         self.shell("pgbench --no-vacuum --client=4 --time=3600 >/dev/null 2>&1 &")
@@ -153,30 +193,35 @@ def pin(cluster: DevCluster, cores: dict[str, set[int]]) -> None:
                 os.sched_setaffinity(int(thread.name), allowed)
 
 
-def database_rows(binary: Path, megabytes: int, seconds: int) -> Iterator[Row]:
+def transaction_rows(binary: Path, megabytes: int, seconds: int) -> Iterator[Row]:
     cores = os.sched_getaffinity(0)
     first, other = {min(cores)}, {max(cores)}
-    with ExitStack() as cleanup, ThreadPoolExecutor(1) as pool:
+    with ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("nodes: 2", image=POSTGRES_IMAGE)
-        database = Database(cluster)
-        database.shell(f"pgbench --initialize --init-steps=dtGvp --scale={max(1, megabytes // MEGABYTES_PER_SCALE)}")
+        database = Database(cluster, megabytes)
         pin(cluster, {"server": first, "node-1": first, "node-2": other})
-        without = database.throughput(seconds)
+        before = database.run_pgbench(seconds).transactions_per_second
         database.protect()
-        load, ages = pool.submit(database.throughput, seconds), []
-        while not load.done():
-            ages.append(database.age("node-2"))
-            time.sleep(SAMPLE_INTERVAL)
-        with_standby = load.result()
-        pin(cluster, dict.fromkeys(("server", "node-1", "node-2"), cores))
-        there, back = database.drain("node-1", "node-2"), database.drain("node-2", "node-1")
-        outage, lost = database.die("node-1", "node-2")
+        run = database.run_pgbench(seconds)
+        database.unprotect()
+        after = database.run_pgbench(seconds).transactions_per_second
+    ages, with_standby, without = run.ages, run.transactions_per_second, mean([before, after])
     yield Row("the data that a death would lose: 95th percentile, beside the worst", "s", [p95(ages), max(ages)])
-    yield Row("… lost at the one real death", "s", [lost])
-    yield Row("automatic failover, until the database answers", "s", [outage])
-    yield Row("a drain, without the database's stop and start, beside the way back", "s", [there, back])
     yield Row("transactions with a standby, beside none", "/s", [with_standby, without])
     yield Row("… their ratio", "×", [with_standby / without])
+    yield Row("… the run before the standby, beside the one after it", "/s", [before, after])
+    yield Row("… the share of the time for which the database was paused", "%", [100 * run.paused_share])
+
+
+def switch_rows(binary: Path, megabytes: int) -> Iterator[Row]:
+    with ExitStack() as cleanup:
+        database = Database(DevCluster(binary, cleanup).up("nodes: 2", image=POSTGRES_IMAGE), megabytes)
+        database.protect()
+        there, back = database.drain("node-1", "node-2"), database.drain("node-2", "node-1")
+        outage, lost = database.die("node-1", "node-2")
+    yield Row("the data that was lost at one real death", "s", [lost])
+    yield Row("automatic failover, until the database answers", "s", [outage])
+    yield Row("a drain, without the database's stop and start, beside the way back", "s", [there, back])
 
 
 def p95(samples: list[float]) -> float:
@@ -185,9 +230,10 @@ def p95(samples: list[float]) -> float:
 
 def usage(agents: list[Path]) -> tuple[float, int]:
     """Seconds of processor time, and bytes that were read from disks."""
-    ticks = sum(int(n) for agent in agents for n in (agent / "stat").read_text().rpartition(")")[2].split()[11:13])
+    # This is the clock that clock_getcpuclockid(3) returns. The ticks of /proc are too coarse for an idle process.
+    cpu = sum(time.clock_gettime(~int(agent.name) << 3 | 2) for agent in agents)
     read = sum(int(re.findall(r"^read_bytes: (\d+)", (one / "io").read_text(), re.MULTILINE)[0]) for one in agents)
-    return ticks / os.sysconf("SC_CLK_TCK"), read
+    return cpu, read
 
 
 def idle_usage(agents: list[Path], seconds: int) -> tuple[float, float]:
@@ -233,8 +279,7 @@ def idle_rows(binary: Path, files: int, standbys: int, seconds: int) -> Iterator
         add_standbys(cluster, list(directories))
 
         def pauses() -> list[float]:
-            name = "litek8s_standby_pause_seconds_total"
-            return [metric(client, "node-1", name, claim) for claim in directories]
+            return [metric(client, "node-1", PAUSE, claim) for claim in directories]
 
         def await_pauses_after(earlier: list[float]) -> list[float]:
             wait_for("a round", lambda: all(map(operator.gt, pauses(), earlier)), TIMEOUT, SAMPLE_INTERVAL)
@@ -278,18 +323,20 @@ def backup_rows(binary: Path, megabytes: int, files: int) -> Iterator[Row]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--megabytes", type=int, default=1000, help="the size of the database, and of the backup")
-    parser.add_argument("--seconds", type=int, default=40, help="of each run of pgbench; idle ones take half as long")
+    parser.add_argument("--seconds", type=int, default=40, help="of pgbench, in whole rounds; idle runs take half")
     parser.add_argument("--files", type=int, default=200_000, help="the files of the volume that has many")
     parser.add_argument("--standbys", type=int, default=20, help="how many the memory is measured for")
-    parser.add_argument("--only-backups", action="store_true", help="leave out the rows about standbys")
+    parser.add_argument("--only", choices=("transactions", "switches", "idle", "backups"), help="measure one part")
     options = parse_options(parser)
 
     def measure(binary: Path) -> Table:
-        rows: list[Row] = []
-        if not options.only_backups:
-            rows += database_rows(binary, options.megabytes, options.seconds)
-            rows += idle_rows(binary, options.files, options.standbys, options.seconds // 2)
-        rows += backup_rows(binary, options.megabytes, options.files // 4)
+        parts = {
+            "transactions": transaction_rows(binary, options.megabytes, options.seconds),
+            "switches": switch_rows(binary, options.megabytes),
+            "idle": idle_rows(binary, options.files, options.standbys, options.seconds // 2),
+            "backups": backup_rows(binary, options.megabytes, options.files // 4),
+        }
+        rows = [row for name, part in parts.items() if options.only in (None, name) for row in part]
         return Table(["litek8s", "beside"], rows, [restic_note()])
 
     write_result("standbys", options, measure)
