@@ -220,6 +220,8 @@ pub const CONDITION_MESH_CONFLICT: &str = "litek8s.dev/MeshConflict";
 pub const CONDITION_ADDRESS_REFUSED: &str = "litek8s.dev/AddressRefused";
 /// Condition of a Node, by its agent: the host's firewall drops most of what the node forwards.
 pub const CONDITION_FIREWALL_DROPS: &str = "litek8s.dev/FirewallDrops";
+/// Condition of a Node, by its agent: the host's firewall keeps pods on a bridge, which is slower than their own links.
+pub const CONDITION_PODS_ON_BRIDGE: &str = "litek8s.dev/PodsOnBridge";
 /// Condition of a Node, by its agent: the kernel lacks a feature without which pods would fail.
 pub const CONDITION_KERNEL_FEATURE_MISSING: &str = "litek8s.dev/KernelFeatureMissing";
 

@@ -12,6 +12,7 @@ mod options;
 mod run;
 
 mod dns;
+mod firewall_watch;
 mod forwarding;
 mod gateway_clients;
 mod kernel_features;

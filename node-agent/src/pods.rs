@@ -13,6 +13,7 @@
 //! their configuration.
 
 mod book;
+mod bridge_rules;
 mod cables;
 mod component;
 mod flow_share;

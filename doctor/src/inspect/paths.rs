@@ -78,6 +78,11 @@ impl<'a> Member<'a> {
         self.holds(names::CONDITION_FIREWALL_DROPS).map(|(_, message)| message)
     }
 
+    /// Cause and cure, if the node's firewall keeps its pods on the bridge.
+    pub(super) fn pods_on_bridge(&self) -> Option<&'a str> {
+        self.holds(names::CONDITION_PODS_ON_BRIDGE).map(|(_, message)| message)
+    }
+
     /// Cause and cure, if the server leaves out an address that the node reports.
     pub(super) fn refused_address(&self) -> Option<&'a str> {
         self.holds(names::CONDITION_ADDRESS_REFUSED).map(|(_, message)| message)

@@ -130,7 +130,7 @@ pub(crate) fn add_zone(host: &dyn Host) -> anyhow::Result<()> {
 pub(crate) fn remove_zone(host: &dyn Host, is_running: bool) -> anyhow::Result<()> {
     let file = host.file(ZONES).join(FILE);
     if is_running && file.exists() {
-        for name in unassigned_interfaces(host) {
+        for name in unassigned_interfaces(host).into_iter().rev() {
             if let Ok(zone) = host.output(PROGRAM, &["--get-zone-of-interface", name], "") {
                 host.output(PROGRAM, &["--zone", zone.trim(), "--remove-interface", name], "")?;
             }
@@ -162,12 +162,6 @@ pub(crate) fn check(host: &dyn Host, ports: &[Port]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the owner's zones name single links of the cluster, as the manual of 0.4.0 advised. The link of a pod with its
-/// own route would then be in the default zone, so pods have to be on the bridge.
-pub fn needs_bridge(host: &dyn Host) -> bool {
-    lacks_pod_links(&assigned_links(&owners_zones(host)))
-}
-
 /// Our interfaces, but for those that the owner has put into a zone. Each can be in only one.
 fn unassigned_interfaces(host: &dyn Host) -> Vec<&'static str> {
     unassigned(&assigned_links(&owners_zones(host)))
@@ -186,17 +180,14 @@ fn assigned_links(zones: &str) -> Vec<&'static str> {
     LINKS.into_iter().chain([ALL_LINKS]).filter(is_named).collect()
 }
 
-fn lacks_pod_links(assigned: &[&str]) -> bool {
-    !assigned.is_empty() && !assigned.contains(&ALL_LINKS)
-}
-
 /// firewalld does not define which zone gets a link that two zones match, so the wildcard overlaps nothing of the owner's.
+/// It is added first and removed last, because pods move to the bridge while a zone has that without the wildcard.
 fn unassigned(assigned: &[&str]) -> Vec<&'static str> {
     if assigned.contains(&ALL_LINKS) {
         return Vec::new();
     }
     let single = LINKS.into_iter().filter(|name| !assigned.contains(name));
-    single.chain(assigned.is_empty().then_some(ALL_LINKS)).collect()
+    assigned.is_empty().then_some(ALL_LINKS).into_iter().chain(single).collect()
 }
 
 #[cfg(test)]
@@ -245,20 +236,16 @@ mod tests {
     }
 
     #[test]
-    fn pods_stay_on_the_bridge_if_the_owners_zones_name_single_links() {
-        for (assigned, ours, pods_need_bridge) in [
-            (
-                &[][..],
-                &["litek8s0", "litek8s-wg", "litek8s-dns", "litek8s-vx", "litek8s-gw", "litek8s+"][..],
-                false,
-            ),
-            (&["litek8s-wg", "litek8s-vx", "litek8s-gw"], &["litek8s0", "litek8s-dns"], true),
-            (&LINKS, &[], true),
-            (&["litek8s0", "litek8s+"], &[], false),
+    fn our_zone_overlaps_no_link_that_the_owners_zones_name() {
+        for (assigned, ours) in [
+            (&[][..], &["litek8s+", "litek8s0", "litek8s-wg", "litek8s-dns", "litek8s-vx", "litek8s-gw"][..]),
+            (&["litek8s-wg", "litek8s-vx", "litek8s-gw"], &["litek8s0", "litek8s-dns"]),
+            (&LINKS, &[]),
+            (&["litek8s0", "litek8s+"], &[]),
         ] {
             let zones = assigned.iter().map(|name| ["<interface name=\"", name, "\"/>"].concat());
             let links = assigned_links(&zones.collect::<String>());
-            assert_eq!((unassigned(&links).as_slice(), lacks_pod_links(&links)), (ours, pods_need_bridge));
+            assert_eq!(unassigned(&links), ours);
         }
     }
 

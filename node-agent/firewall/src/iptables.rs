@@ -13,9 +13,18 @@ pub(crate) struct Variant {
     pub(crate) is_legacy: bool,
 }
 
-/// Whether `iptables-legacy` filters packets. The kernel reports no change of its rules.
-pub fn has_legacy_filter(host: &dyn Host) -> bool {
-    Variant::all().any(|variant| variant.is_legacy && variant.is_loaded(host))
+/// Whether `iptables-legacy` has a table. The kernel reports no change of its rules.
+pub fn has_legacy_tables(host: &dyn Host) -> bool {
+    Variant::all().any(|variant| variant.has_legacy_tables(host))
+}
+
+/// The name of each legacy program that is installed and has tables, and what it saves of them.
+///
+/// # Errors
+/// When such a program fails.
+pub fn legacy_rules(host: &dyn Host) -> anyhow::Result<Vec<(String, String)>> {
+    let in_use = Variant::all().filter(|variant| variant.has_legacy_tables(host));
+    in_use.filter_map(|variant| variant.save(host, &[]).transpose()).collect()
 }
 
 impl Variant {
@@ -23,31 +32,41 @@ impl Variant {
         ["ip", "ip6"].into_iter().flat_map(|family| [false, true].map(|is_legacy| Self { family, is_legacy }))
     }
 
-    fn is_loaded(self, host: &dyn Host) -> bool {
-        let names = std::fs::read_to_string(host.file(&format!("/proc/net/{}_tables_names", self.family)));
-        names.is_ok_and(|names| names.lines().any(|name| name == "filter"))
+    fn has_legacy_tables(self, host: &dyn Host) -> bool {
+        self.is_legacy && !self.legacy_tables(host).is_empty()
+    }
+
+    /// The names of the family's legacy tables, one in each line.
+    fn legacy_tables(self, host: &dyn Host) -> String {
+        let path = format!("/proc/net/{}_tables_names", self.family);
+        std::fs::read_to_string(host.file(&path)).unwrap_or_default()
     }
 
     /// The name of the program, and its table; `None` without the program, or if nft has written to the table.
     pub(crate) fn read(self, host: &dyn Host) -> anyhow::Result<Option<(String, Filter)>> {
         // Listing a legacy table would create it.
-        if self.is_legacy && !self.is_loaded(host) {
+        if self.is_legacy && !self.legacy_tables(host).lines().any(|name| name == "filter") {
             return Ok(None);
         }
-        let save =
-            |program: &str, arguments: &[&str]| if_installed(host, &format!("{program}-save"), arguments);
+        let saved = self.save(host, &["-t", "filter"])?;
+        Ok(saved.and_then(|(program, listing)| Some((program, parse(&listing)?))))
+    }
+
+    /// The name of the program, and what it saves with these arguments; `None` without the program.
+    fn save(self, host: &dyn Host, arguments: &[&str]) -> anyhow::Result<Option<(String, String)>> {
+        let save = |program: &str| if_installed(host, &format!("{program}-save"), arguments);
         let plain = format!("{}tables", self.family);
         let mut program = format!("{plain}-{}", if self.is_legacy { "legacy" } else { "nft" });
-        let mut listing = save(&program, &["-t", "filter"])?;
+        let mut listing = save(&program)?;
         // A distribution with one back end may have only the plain names.
         if listing.is_none()
             && let Some(version) = if_installed(host, &plain, &["--version"])?
             && version.contains("nf_tables") != self.is_legacy
         {
-            listing = save(&plain, &["-t", "filter"])?;
+            listing = save(&plain)?;
             program = plain;
         }
-        Ok(listing.as_deref().and_then(parse).map(|filter| (program, filter)))
+        Ok(listing.map(|listing| (program, listing)))
     }
 }
 

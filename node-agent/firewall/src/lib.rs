@@ -19,9 +19,9 @@ mod rules;
 mod ssh;
 mod survey;
 
-pub use firewalld::{Opening, ZoneFilter, needs_bridge};
+pub use firewalld::{Opening, ZoneFilter};
 pub use host::{Host, ThisHost};
-pub use iptables::has_legacy_filter;
+pub use iptables::{has_legacy_tables, legacy_rules};
 pub use manual::manual_fix;
 pub use nftables::is_own_table;
 pub use rules::{Access, FIXED_PORTS, InvalidPort, Port, TRANSLATED};

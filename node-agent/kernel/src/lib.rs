@@ -74,8 +74,8 @@ pub use netns::Netns;
 pub use nflog::{LoggedPacket, PacketLog};
 pub use nft::{
     ArpFilter, BaseChain, BridgeExemption, CLAMP_MSS_CHAIN, CachedTable, Counters, ElementChanges,
-    FrameForwarder, LOG_CHAIN_PREFIX, ManagedTable, ONLY_SYN_CHAIN, PAST_SYN_CHAIN, PodPort, PodTables,
-    PortGuard, TableWatch, TableWriter, base_chains, register_readable,
+    FrameForwarder, LOG_CHAIN_PREFIX, LinkMention, ManagedTable, ONLY_SYN_CHAIN, PAST_SYN_CHAIN, PodPort,
+    PodTables, PortGuard, TableWatch, TableWriter, base_chains, link_mentions, register_readable,
 };
 pub use overlay::Overlay;
 pub use pod_links::{PodEnd, Wiring};

@@ -18,6 +18,7 @@ mod cached;
 mod forwarder;
 mod inspect;
 mod managed;
+mod mentions;
 mod pods;
 mod ports;
 mod watch;
@@ -29,6 +30,7 @@ pub use dialect::{CLAMP_MSS_CHAIN, LOG_CHAIN_PREFIX, ONLY_SYN_CHAIN, PAST_SYN_CH
 pub use forwarder::{BridgeExemption, FrameForwarder};
 pub use inspect::{BaseChain, Counters, base_chains};
 pub use managed::ManagedTable;
+pub use mentions::{LinkMention, link_mentions};
 pub use pods::PodTables;
 pub use ports::{PodPort, PortGuard};
 pub(crate) use watch::{NFTABLES_GROUP, concerns};

@@ -26,6 +26,11 @@ pub enum Wiring {
         /// The interface index of that end.
         index: u32,
     },
+    /// The node's end is about to become a port of the bridge, so it is guarded in both ways.
+    Joining {
+        /// The interface index of that end.
+        index: u32,
+    },
     /// The node's end is a port of the bridge.
     Bridged,
 }
@@ -113,6 +118,15 @@ impl Links {
             tolerate(self.rtnl.change(request, 0, what).await, libc::ESRCH)?;
         }
         Ok(())
+    }
+
+    /// Makes the node's end of a pod's veth pair a port of the bridge.
+    ///
+    /// # Errors
+    /// When either link is gone, or the bridge is full.
+    pub async fn add_pod_port(&self, link: &Link, bridge: &Link) -> Result<(), KernelError> {
+        let port = LinkUnspec::new_with_ifindex(link.index).controller(bridge.index).build();
+        self.set(port, || format!("link set {} master {}", link.name, bridge.name)).await
     }
 
     /// Sets a port of a bridge up, in hairpin mode: the bridge may send a packet back out of the port it came from. A

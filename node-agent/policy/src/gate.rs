@@ -28,6 +28,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 const RULES_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a pod waits for other nodes. It starts anyway after that: they only refuse it for longer.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change of a running pod's link waits for its guard.
+const ATTACHMENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Attachments = Arc<[Attachment]>;
 
@@ -102,6 +104,14 @@ impl Gate {
         let Some(shared) = &self.0 else { return };
         let attachments = Some(Attachments::from(attachments));
         shared.attachments.send_if_modified(|known| std::mem::replace(known, attachments) != *known);
+    }
+
+    /// Returns when the kernel has the attachments that were set last, or after a few seconds.
+    pub async fn await_attachments(&self) {
+        let Some(shared) = &self.0 else { return };
+        let (current, mut applied) = (shared.attachments.borrow().clone(), shared.applied.clone());
+        let is_current = |applied: &Applied| current.as_ref() == Some(&applied.attachments);
+        drop(timeout(ATTACHMENTS_TIMEOUT, applied.wait_for(is_current)).await);
     }
 
     /// The Pod that a container runtime names. `None` if the API has none for this node, as with a static pod.

@@ -7,14 +7,15 @@ use anyhow::Context;
 use litek8s_client::{Backoff, Client};
 use litek8s_daemon::checkpoint::Checkpoint;
 use litek8s_daemon::files;
-use litek8s_firewall::{Access, Survey, ThisHost, has_legacy_filter, is_own_table};
-use litek8s_kernel::{KernelError, Netns, TableWatch, TableWriter};
+use litek8s_firewall::{Access, Survey, ThisHost};
+use litek8s_kernel::{KernelError, Netns, TableWriter};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::cluster_access::{Needs, Watches};
 use super::zone_filter;
+use crate::firewall_watch::FirewallWatch;
 
 /// The table in which an earlier agent marked connections, in family `inet`.
 const OBSOLETE_TABLE: &str = "litek8s-firewall";
@@ -26,8 +27,6 @@ const NEEDS_FILE: &str = "firewall.json";
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The least time between two passes, each of which runs several programs.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the rules of `iptables-legacy` are read, if it has any.
-const LEGACY_INTERVAL: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(MIN_INTERVAL, Duration::from_secs(300));
 
 pub(super) struct ManagedFirewall {
@@ -37,7 +36,7 @@ pub(super) struct ManagedFirewall {
     checkpoint: Checkpoint,
     /// What the checkpoint has.
     saved: Option<Needs>,
-    others: TableWatch,
+    others: FirewallWatch,
     zone_table: TableWriter,
     /// Whether `zone_table` may exist.
     has_zone_table: bool,
@@ -62,7 +61,7 @@ impl ManagedFirewall {
             marker: state_dir.join(MARKER),
             checkpoint,
             saved,
-            others: TableWatch::of_others(netns, is_own_table)?,
+            others: FirewallWatch::open(netns)?,
             zone_table: TableWriter::open(netns, zone_filter::TABLE)?,
             has_zone_table: true,
         })
@@ -90,7 +89,6 @@ impl ManagedFirewall {
                 () = self.others.changed() => {}
                 () = watches.changed(&mut needs) => {}
                 () = self.zone_table.changed() => {}
-                () = legacy_is_due() => {}
                 () = sleep(backoff.next_delay()), if error.is_some() => {}
             }
         }
@@ -127,13 +125,6 @@ impl ManagedFirewall {
             self.saved = Some(needs.clone());
         }
         Ok(())
-    }
-}
-
-async fn legacy_is_due() {
-    sleep(LEGACY_INTERVAL).await;
-    while !has_legacy_filter(&ThisHost::default()) {
-        sleep(LEGACY_INTERVAL).await;
     }
 }
 

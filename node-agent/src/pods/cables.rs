@@ -204,7 +204,7 @@ impl Cables {
         }
         // The hardware address is derived from the IP address. When a later pod gets the same IP address, the neighbour
         // entries of other pods stay valid.
-        let mac = pod.given.first().map(|first| mac(first.address.addr()));
+        let mac = pod_mac(pod);
         self.links
             .add_pod_link(&host, bridge, is_bridged, PodEnd { namespace: &inside, name: interface, mac })
             .await?;
@@ -214,7 +214,7 @@ impl Cables {
         links.set_pod_end_up(&end, &addresses).await?;
         self.set_ipv6(&host, !is_bridged && has_ipv6(pod))?;
         if is_bridged {
-            self.attach(pod, &port, &end, bridge).await?;
+            self.attach(pod, &port, bridge).await?;
         } else {
             for given in &pod.given {
                 if let (Some(of_node), Some(of_pod)) = (port.mac, end.mac) {
@@ -243,11 +243,12 @@ impl Cables {
     }
 
     /// Sets a pod's port of the bridge up.
-    async fn attach(&self, pod: &Pod, port: &Link, end: &Link, bridge: &Link) -> Result<(), KernelError> {
+    async fn attach(&self, pod: &Pod, port: &Link, bridge: &Link) -> Result<(), KernelError> {
         self.links.set_pod_port_up(port).await?;
         // If somebody tried an address while it was free, the node may still be resolving it. The pod's first clients
         // would wait up to a second for the next request, or be told "no route to host" if the last one is already out.
-        for (address, mac) in pod.given.iter().filter_map(|given| Some((given.address.addr(), end.mac?))) {
+        for (address, mac) in pod.given.iter().filter_map(|given| Some((given.address.addr(), pod_mac(pod)?)))
+        {
             if let Err(error) = self.links.replace_neighbour(bridge, address, mac).await {
                 tracing::warn!(%error, "failed to add a pod's neighbour entry; the kernel will resolve it");
             }
@@ -255,10 +256,35 @@ impl Cables {
         Ok(())
     }
 
+    /// Gives every pod that is not on the bridge the wiring [`Wiring::Joining`], and returns whether there is one.
+    pub(super) fn announce_joining(&mut self) -> bool {
+        for wiring in self.wirings.values_mut() {
+            if let Wiring::Routed { index } = *wiring {
+                *wiring = Wiring::Joining { index };
+            }
+        }
+        self.wirings.values().any(|wiring| *wiring != Wiring::Bridged)
+    }
+
+    /// Moves a running pod to the bridge, unless it is there. The pod notices nothing, because the node's end of its
+    /// veth pair already has the bridge's hardware address.
+    pub(super) async fn join_bridge(&mut self, pod: &Pod) -> Result<(), KernelError> {
+        if self.wiring(pod).is_none_or(|wiring| wiring == Wiring::Bridged) {
+            return Ok(());
+        }
+        let (port, bridge) = (self.links.get(&host_end(pod)).await?, self.links.get(BRIDGE).await?);
+        // The routes go first, so that an agent which ends here leaves a pod that the next one moves again.
+        self.links.delete_pod_routes(&port, &addresses(pod)).await?;
+        self.links.add_pod_port(&port, &bridge).await?;
+        self.set_ipv6(&port.name, false)?;
+        self.attach(pod, &port, &bridge).await?;
+        self.wirings.insert(pod.number, Wiring::Bridged);
+        Ok(())
+    }
+
     /// Removes a pod's veth pair, routes and neighbour entries; missing ones are no error.
     pub(super) async fn unplug(&mut self, pod: &Pod) -> Result<(), KernelError> {
-        let (host, addresses) =
-            (host_end(pod), Vec::from_iter(pod.given.iter().map(|given| given.address.addr())));
+        let (host, addresses) = (host_end(pod), addresses(pod));
         if let Ok(link) = self.links.get(&host).await
             && let Err(error) = self.links.delete_pod_routes(&link, &addresses).await
         {
@@ -324,6 +350,14 @@ impl Cables {
             Err(error) => Err(unusable(error.to_string())),
         }
     }
+}
+
+fn pod_mac(pod: &Pod) -> Option<[u8; 6]> {
+    pod.given.first().map(|first| mac(first.address.addr()))
+}
+
+fn addresses(pod: &Pod) -> Vec<IpAddr> {
+    pod.given.iter().map(|given| given.address.addr()).collect()
 }
 
 fn has_ipv6(pod: &Pod) -> bool {

@@ -16,6 +16,7 @@ use super::cables::Cables;
 use super::{KubeletNetwork, networks, runtime, service};
 use crate::Options;
 use crate::component::{Component, Context, report_all};
+use crate::firewall_watch::FirewallWatch;
 
 /// This node's pod networks; `None` until the Nodes are listed.
 type Networks = Option<Vec<IpNet>>;
@@ -35,11 +36,13 @@ impl Cni {
         kubelet: KubeletNetwork,
         policy: Gate,
     ) -> Result<Self, KernelError> {
-        let cables = Cables::open(Netns::current()?)?;
+        let netns = Netns::current()?;
+        let firewall_watch = FirewallWatch::open(&netns)?;
+        let kernel = (Cables::open(netns)?, firewall_watch);
         let (networks, networks_rx) = watch::channel(None);
         let (state_dir, client) = (context.options.state_dir.clone(), context.client.clone());
         let work = Box::new(|shutdown| {
-            service::serve(cables, state_dir, client, networks_rx, kubelet, policy, shutdown).boxed()
+            service::serve(kernel, state_dir, client, networks_rx, kubelet, policy, shutdown).boxed()
         });
         Ok(Self { client: Some(context.client.clone()), networks, work })
     }

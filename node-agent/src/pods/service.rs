@@ -1,6 +1,7 @@
 //! Connects and disconnects pods, one request after another, and keeps the address book in line with that.
 
 mod cluster;
+mod firewall;
 mod flows;
 mod kubelet;
 mod policy;
@@ -16,11 +17,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::join4;
+use futures::future::join5;
 use ipnet::IpNet;
 use litek8s_client::Client;
 use litek8s_client::diagnostics::{Entry, Kind, Slot};
-use litek8s_firewall::{ThisHost, needs_bridge};
 use litek8s_kernel::Netns;
 use litek8s_plan::mesh;
 use litek8s_policy::Gate;
@@ -29,11 +29,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::SOCKET;
 use super::book::{Book, Pod};
+use super::bridge_rules::BridgeNeed;
 use super::cables::Cables;
 use super::host_ports::{self, HostPort};
 use super::protocol::{Answer, Attachment, Failure, Key};
 use crate::boot;
 use crate::client_gateways::ClientGate;
+use crate::firewall_watch::FirewallWatch;
 pub(crate) use kubelet::KubeletNetwork;
 use stored::{StateFile, Stored};
 pub(crate) use stored::{is_saved_by_earlier_release, saved_networks};
@@ -53,6 +55,7 @@ struct Pods {
     stored: Stored,
     /// Whether pods are connected and the file that had them is lost. Nothing is changed until the API has named them.
     has_unknown_pods: bool,
+    bridge_need: BridgeNeed,
     policy: Gate,
     clients: ClientGate,
     own_pods: watch::Sender<OwnPods>,
@@ -61,7 +64,7 @@ struct Pods {
 
 /// Handles the requests of plugins and of `kubelet` until `shutdown`. Pods stay connected after that.
 pub(super) async fn serve(
-    cables: Cables,
+    (cables, firewall_watch): (Cables, FirewallWatch),
     state_dir: PathBuf,
     client: Client,
     networks: watch::Receiver<Option<Vec<IpNet>>>,
@@ -76,6 +79,7 @@ pub(super) async fn serve(
         networks,
         stored: Stored::default(),
         has_unknown_pods: false,
+        bridge_need: firewall::read().await,
         policy,
         clients: kubelet.clients.clone(),
         own_pods: kubelet.own_pods.clone(),
@@ -84,9 +88,16 @@ pub(super) async fn serve(
     pods.begin().await;
     let pods = Arc::new(Mutex::new(pods));
     kubelet.open(pods.clone());
+    let background = join5(
+        cluster::follow(&client, &pods, &kubelet.listed),
+        firewall::follow(&client, &pods, firewall_watch),
+        repair::run(&pods),
+        flows::limit(&pods),
+        file.sync_changes(),
+    );
     tokio::select! {
         () = socket::serve(&state_dir, pods.clone(), &shutdown) => {}
-        _ = join4(cluster::follow(&client, &pods, &kubelet.listed), repair::run(&pods), flows::limit(&pods), file.sync_changes()) => {}
+        _ = background => {}
     }
 }
 
@@ -163,7 +174,7 @@ impl Pods {
                 self.cables.keep_bridge(self.stored.book.gateways(&self.stored.networks), mtu).await?;
             // A pod that has its neighbours on-link would not find one outside the bridge.
             let is_bridged =
-                needs_bridge(&ThisHost::default()) || !self.stored.book.pods().iter().all(Pod::is_routed);
+                self.bridge_need != BridgeNeed::None || !self.stored.book.pods().iter().all(Pod::is_routed);
             let connected = self.cables.plug(&pod, &netns, &bridge, is_bridged).await?;
             self.publish();
             self.map_ports(&self.stored.book, &pod.ports)?;

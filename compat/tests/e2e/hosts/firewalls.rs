@@ -158,6 +158,52 @@ impl Machine {
         self.await_port_for_pods(9000, false)
     }
 
+    /// `load` starts a firewall that passes pods only on the bridge, and closes port 9000 only there. Its rules apply to
+    /// the running pod and to a new one. After `fix`, a new pod has its own link again.
+    fn obeys_rules_for_the_bridge(&self, load: &str, fix: &str) -> Result<()> {
+        let (cluster, web) = (&self.cluster, || self.cluster.pod("web"));
+        let await_ports = |count: u8| {
+            let check = format!("[ $(ip -o link show master litek8s0 | wc -l) = {count} ]");
+            within(TIMEOUT, "the ports of the bridge", || self.run(&check))
+        };
+        let rules_apply = |ports: u8| {
+            await_ports(ports)?;
+            let reach = "timeout 5 nslookup -type=a web.default.svc.cluster.local && timeout 5 nc 192.0.2.254 8080 </dev/null";
+            within(TIMEOUT, "the pod's traffic", || web().shell(reach))?;
+            self.await_port_for_pods(9001, true)?;
+            self.await_port_for_pods(9000, false)
+        };
+        let replace_pod = || {
+            cluster.kubectl.ok(&["delete", "pod", "web", "--grace-period=1"])?;
+            cluster.kubectl.apply(include_str!("web.yaml"))?;
+            web().await_output("echo runs", "runs\n")
+        };
+        await_ports(0)?;
+        web().shell(
+            "mkfifo /w/request; (cat /w/request | nc 192.0.2.1 9001 >/w/answer) >/dev/null 2>&1 </dev/null &",
+        )?;
+        eventually("an open connection", || self.run("ss -Htn state established sport 9001 | grep 10.42."))?;
+        self.run(load)?;
+        await_ports(1)?;
+        web().shell("printf 'GET / HTTP/1.0\\r\\n\\r\\n' >/w/request")?;
+        web().await_output("tail -n1 /w/answer", "host\n").context("the open connection")?;
+        rules_apply(1).context("a running pod")?;
+        replace_pod()?;
+        rules_apply(1).context("a new pod")?;
+        let said = self.doctor()?;
+        ensure!(said.contains("PodsOnBridge") && said.contains("names litek8s0"), "{said}");
+
+        self.run(fix)?;
+        eventually("the warning to end", || {
+            let path = "{.status.conditions[?(@.type=='litek8s.dev/PodsOnBridge')].reason}";
+            let reason = cluster.api().value(&["node", "node-1"], path)?;
+            ensure!(reason == "OwnLinks", "{reason}");
+            Ok(())
+        })?;
+        replace_pod()?;
+        rules_apply(0).context("after the fix")
+    }
+
     /// Switching the flag off restores what `list` has printed `before`.
     async fn switch_off(&self, list: &str, before: &str) -> Result<()> {
         self.restart_agent("").await?;
@@ -172,6 +218,8 @@ impl Machine {
 #[tokio::test]
 async fn iptables_and_nftables_pass_pods_and_services_and_nothing_else() -> Result<()> {
     let machine = Machine::up("filter").await?;
+    machine.obeys_rules_for_the_bridge("admit_with_nftables litek8s0", "admit_with_nftables 'litek8s*'")?;
+    machine.run("nft delete table inet owner")?;
     let before = machine.run("load_iptables iptables-nft; list_iptables iptables-nft")?;
     let said = machine.doctor()?;
     ensure!(
@@ -246,6 +294,24 @@ mod long {
     }
 
     #[tokio::test]
+    async fn every_firewall_that_names_the_bridge_still_applies_to_pods() -> Result<()> {
+        let machine = Machine::up("bridged").await?;
+        for program in ["iptables-nft", "iptables-legacy"] {
+            let [load, fix] =
+                ["litek8s0", "litek8s+"].map(|link| format!("admit_with_iptables {program} {link}"));
+            machine.obeys_rules_for_the_bridge(&load, &fix).context(program)?;
+            machine.run(&format!("{program} -P FORWARD ACCEPT; {program} -F"))?;
+        }
+        let (load, fix) = ("start_ufw >&2; admit_with_ufw '' litek8s0", "admit_with_ufw '' litek8s+");
+        let fix = format!("{fix}; admit_with_ufw delete litek8s0");
+        machine.obeys_rules_for_the_bridge(load, &fix).context("ufw")?;
+        machine.run("ufw disable")?;
+        let load = "start_firewalld; admit_with_firewalld litek8s0 litek8s-wg litek8s-dns";
+        machine.obeys_rules_for_the_bridge(load, "admit_with_firewalld litek8s+").context("firewalld")?;
+        machine.cluster.passed()
+    }
+
+    #[tokio::test]
     async fn a_server_reaches_ssh_through_the_mesh_if_the_owner_allows_ssh_from_the_lan() -> Result<()> {
         let machine = Machine::among("sshd", 2).await?;
         let (cluster, other) = (&machine.cluster, Member::Node(2));
@@ -305,6 +371,7 @@ mod long {
         machine.cluster.await_agent(&NODE)?;
         machine.run("start_firewalld; firewall-cmd --zone=litek8s --query-interface=litek8s0")?;
         passes()?;
+        machine.run("[ -z \"$(ip link show master litek8s0)\" ]").context("our own zone has moved a pod")?;
         machine.passes_only_the_clusters_ports()?;
         machine.clean_up()?;
         machine.run("! grep -r litek8s /etc/firewalld")?;

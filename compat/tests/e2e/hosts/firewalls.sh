@@ -45,6 +45,42 @@ load_nftables() {
 	END
 }
 
+# The functions `admit_with_…` forward only for the links that they are given, and close port 9000 only to those.
+admit_with_nftables() {
+    nft -f - <<-END
+	add table inet owner
+	flush table inet owner
+	table inet owner {
+	    chain input { type filter hook input priority 0; iifname "$1" tcp dport 9000 drop; }
+	    chain forward { type filter hook forward priority 0; policy drop; ct state established accept; iifname "$1" accept; }
+	}
+	END
+}
+
+admit_with_iptables() { # PROGRAM LINK
+    "$1-restore" <<-END
+	*filter
+	:FORWARD DROP
+	-A INPUT -i $2 -p tcp --dport 9000 -j DROP
+	-A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT
+	-A FORWARD -i $2 -j ACCEPT
+	COMMIT
+	END
+}
+
+admit_with_ufw() { # "" or "delete", LINK
+    ufw ${1:+"$1"} allow in on "$2" to any port 9001
+    ufw route ${1:+"$1"} allow in on "$2"
+}
+
+admit_with_firewalld() {
+    [ -e /etc/firewalld/zones/owner.xml ] || firewall-cmd --permanent --new-zone=owner
+    firewall-cmd --permanent --zone=owner --set-target=ACCEPT
+    firewall-cmd --permanent --zone=owner --add-rich-rule='rule port port=9000 protocol=tcp reject'
+    for link; do firewall-cmd --permanent --zone=owner --add-interface="$link"; done
+    firewall-cmd --reload
+}
+
 start_ufw() {
     cp /usr/share/ufw/iptables/*.rules /usr/share/ufw/ufw.conf /etc/ufw
     sed -i /^IPT_SYSCTL/d /etc/default/ufw

@@ -6,7 +6,7 @@
 //! - `RelayFailed`, `RelayLost`: A relay does not forward traffic, or some nodes have no path without it.
 //! - `PathOverTLS`: Some traffic is relayed over TLS instead of UDP.
 //! - `NotRouted`: Some nodes use WireGuard although they are on a trusted LAN.
-//! - `FirewallDrops`, `LowPathMTU`, `AddressRefused`: The Node has the condition of that name.
+//! - `FirewallDrops`, `PodsOnBridge`, `LowPathMTU`, `AddressRefused`: The Node has the condition of that name.
 //!
 //! # Reasons: doctor: not checked
 //!
@@ -99,9 +99,11 @@ fn conditions(member: &Member<'_>) -> Vec<Finding> {
     let area = if member.fact.relay { Area::Relays } else { Area::Mesh };
     let firewall = member.firewall_drops().map(|message| error(area, "FirewallDrops", message));
     let mtu = member.low_path_mtu().map(|message| error(Area::Mesh, "LowPathMTU", message));
-    let mtu = mtu.map(|finding| Finding { severity: Severity::Warning, ..finding });
+    let bridge = member.pods_on_bridge().map(|message| error(Area::Mesh, "PodsOnBridge", message));
+    let warnings =
+        mtu.into_iter().chain(bridge).map(|finding| Finding { severity: Severity::Warning, ..finding });
     let address = member.refused_address().map(|message| error(Area::Mesh, "AddressRefused", message));
-    excluded.into_iter().chain(address).chain(firewall).chain(mtu).collect()
+    excluded.into_iter().chain(address).chain(firewall).chain(warnings).collect()
 }
 
 /// The pairs with a problem, grouped so that one cause is one finding.

@@ -82,8 +82,15 @@ impl PortGuard {
     /// When the kernel refuses a transaction, as one without `CONFIG_NF_TABLES_NETDEV` does. The other table is still
     /// written.
     pub fn guard(&mut self, ports: &[PodPort]) -> Result<Vec<Change>, KernelError> {
-        let (bridged, routed): (BTreeSet<_>, _) =
-            ports.iter().cloned().partition(|port| port.wiring == Wiring::Bridged);
+        let (mut bridged, mut routed) = (BTreeSet::new(), BTreeSet::new());
+        for port in ports {
+            if let Wiring::Routed { index } | Wiring::Joining { index } = port.wiring {
+                routed.insert(PodPort { wiring: Wiring::Routed { index }, ..port.clone() });
+            }
+            if let Wiring::Joining { .. } | Wiring::Bridged = port.wiring {
+                bridged.insert(PodPort { wiring: Wiring::Bridged, ..port.clone() });
+            }
+        }
         let changes =
             [self.routed.guard(&self.namespace, routed), self.bridged.guard(&self.namespace, bridged)];
         Ok(changes.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
@@ -146,7 +153,9 @@ impl GuardTable {
         // A link ends with its pod's namespace. Before Linux 6.16 its chain would then fail the whole transaction.
         namespace.within(|| {
             ports.retain(|port| match port.wiring {
-                Wiring::Routed { index } => if_nametoindex(port.link.as_str()) == Ok(index),
+                Wiring::Routed { index } | Wiring::Joining { index } => {
+                    if_nametoindex(port.link.as_str()) == Ok(index)
+                }
                 Wiring::Bridged => true,
             });
         })?;
@@ -167,7 +176,7 @@ fn table<'a>(name: &str, is_bridged: bool, ports: impl IntoIterator<Item = &'a P
         match port.wiring {
             Wiring::Bridged => all.insert([link]),
             // The index tells the chain from that of an earlier link with this name, which the kernel has detached.
-            Wiring::Routed { index } => {
+            Wiring::Routed { index } | Wiring::Joining { index } => {
                 // `NF_NETDEV_INGRESS` has the number of this hook.
                 let ingress = Chain::filter(Hook::Prerouting, PRIORITY, []);
                 table.chains.insert(format!("{INGRESS_CHAIN_PREFIX}{}/{index}", port.link), ingress);

@@ -142,7 +142,7 @@ pub(super) fn collect<T>(
 }
 
 /// Returns whether the dump was not interrupted. What does not exist is listed as empty.
-fn dump(
+pub(super) fn dump(
     socket: &mut NetfilterSocket,
     request: &Writer,
     each: impl FnMut(&Received<'_>),

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::time::{Duration, Instant};
 
-use litek8s_kernel::{Echo, KernelError, Links, Monitor, Netns, Notice, PodEnd, pod_link};
+use litek8s_kernel::{Echo, KernelError, Links, Monitor, Netns, Notice, PodEnd, link_mentions, pod_link};
 
 use crate::scratch::Scratch;
 
@@ -55,6 +55,31 @@ async fn a_pod_reaches_its_gateway_through_its_port() {
     pod.sh("ping -c1 -W20 192.0.2.1 && ping -c1 -W20 127.0.0.1");
     assert!(pod.sh("ip route get 192.0.2.8").contains("via 192.0.2.1 dev eth0"));
     assert!(node.sh("ip -details link show port").contains("hairpin on"));
+}
+
+#[test]
+fn the_clusters_links_are_found_however_a_rule_names_them() {
+    let node = Scratch::new();
+    node.sh("ip link add litek8s0 type bridge");
+    for (body, expected) in [
+        ("chain c { iifname litek8s0 accept; }", &["litek8s0"][..]),
+        ("chain c { oifname != \"litek8s-*\" drop; iifname \"litek8s*\" accept; }", &["litek8s", "litek8s-"]),
+        ("chain c { iif litek8s0 accept; }", &["litek8s0"]),
+        ("chain c { oif { lo, litek8s0 } accept; }", &["litek8s0"]),
+        ("chain c { iifname vmap { eth0 : drop, litek8s0 : accept }; }", &["litek8s0"]),
+        (
+            "set s { type inet_service . ifname; elements = { 22 . litek8s0 }; }; chain c { tcp dport . iifname @s drop; }",
+            &["litek8s0"],
+        ),
+        ("chain c { iif lo meta mark 2 log prefix litek8s0 accept comment \"litek8s0\"; }", &[]),
+    ] {
+        node.sh(&format!(
+            "nft 'flush ruleset; table inet own {{ chain o {{ iifname litek8s-wg accept; }}; }}; table inet host {{ {body}; }}'"
+        ));
+        let found = link_mentions(&node.netns, |table| table == "own", "litek8s0").unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|one| one.link.as_str())), expected, "{body}");
+        assert!(found.iter().all(|one| one.table == "table inet host" && one.chain == "c"), "{found:?}");
+    }
 }
 
 #[tokio::test]
