@@ -108,7 +108,7 @@ fn await_downloads(cluster: &Cluster, count: usize) -> Result<()> {
     let script = format!("ss -Htn state established dst {REGISTRY}; ls -l /proc/{pid}/fd; true");
     eventually(&format!("{count} downloads"), || {
         let open = on_node(cluster, &script)?;
-        ensure!([REGISTRY, "/images/tmp/"].map(|text| open.matches(text).count()) == [count; 2], "{open}");
+        ensure!([REGISTRY, "/images/tmp/#"].map(|text| open.matches(text).count()) == [count; 2], "{open}");
         Ok(())
     })
 }

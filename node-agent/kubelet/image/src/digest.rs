@@ -36,7 +36,7 @@ pub struct Digest([u8; 64], Algorithm);
 impl Digest {
     /// The digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
-        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut hasher = Hasher::default();
         hasher.update(bytes);
         hasher.finish()
     }
@@ -111,6 +111,12 @@ impl fmt::Debug for Digest {
 
 /// Computes a [`Digest`] piece by piece.
 pub(crate) struct Hasher(Context, Algorithm);
+
+impl Default for Hasher {
+    fn default() -> Self {
+        Self::new(Algorithm::Sha256)
+    }
+}
 
 impl Hasher {
     fn new(algorithm: Algorithm) -> Self {

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{Result, StoreError, excerpt, verify_bytes};
 use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, parse_json, select};
 use crate::platform::Platform;
-use crate::store::Origin;
+use crate::store::{LayerId, Origin};
 use crate::stream::Section;
 use crate::{Digest, Progress, Reference, Store};
 use archive::Archive;
@@ -51,7 +51,7 @@ struct Source {
 
 impl Store {
     /// Imports all images of an archive: a file or a pipe; plain, gzip or zstd. They are never collected while they have
-    /// their names. If a layer of one image is bad, the images before it stay.
+    /// their names. If a layer of one image is bad, the images before it stay. They are on the disk when this returns.
     pub fn import(
         &self,
         archive: File,
@@ -80,7 +80,8 @@ impl Store {
         {
             tracing::warn!(%error, "failed to delete the layers of a failed import, leaving them to garbage collection");
         }
-        imported
+        let synced = self.sync();
+        imported.and_then(|imported| synced.map(|()| imported))
     }
 
     fn import_sources(
@@ -100,11 +101,11 @@ impl Store {
                 )));
             }
             let (mut layers, mut lower) = (Vec::new(), Vec::new());
-            let ids = Digest::chain(&configuration.diff_ids).into_iter().zip(configuration.diff_ids.clone());
-            for (ids, blob) in ids.zip(blobs) {
-                progress(done);
-                let layer =
-                    self.add_layer(ids, blob, &lower, cancel).map_err(|error| error.within(&names[0]))?;
+            for (id, blob) in LayerId::of_image(&configuration.diff_ids).into_iter().zip(blobs) {
+                progress(done.clone());
+                let added = self.add_layer(id, blob.clone(), blob.len, &|| Ok(lower.clone()), cancel);
+                let mut layer = added.map_err(|error| error.within(&names[0]))?;
+                self.keep_blob(&mut layer, id.diff_id, || self.copy_blob(blob, cancel));
                 lower.push(layer.fs.clone());
                 layers.push(layer);
                 done.layers += 1;

@@ -1,6 +1,7 @@
 //! The images of a node: pulls, imports, unpacked layers, garbage collection. Knows no Kubernetes types.
 //!
 //! ```text
+//! neighbours ──┐
 //! registry ─► pull ───┐
 //!                     ├─► unpack ─► store: layers ◄─ records ◄─ names ─► Image
 //! archive ──► import ─┘
@@ -36,7 +37,7 @@ pub use digest::Digest;
 pub use error::StoreError;
 pub use image::{Image, ImageConfig, ImageEntry};
 pub use import::{ImportOptions, Imported};
-pub use pull::{PullError, RegistryOptions};
+pub use pull::{BlobReader, BlobStage, FailedOffer, Neighbours, Offer, PullError, RegistryOptions};
 pub use quota::{Limits, Progress};
 pub use reference::{Reference, ReferenceError};
-pub use store::{Collected, GcPolicy, ImageSummary, Removal, Store};
+pub use store::{Blob, Collected, Contents, GcPolicy, ImageSummary, Removal, Store};

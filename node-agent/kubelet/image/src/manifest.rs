@@ -8,7 +8,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::error::{Result, StoreError, excerpt};
 use crate::platform::Platform;
-use crate::{Digest, ImageConfig};
+use crate::{Blob, Digest, ImageConfig};
 
 /// The most bytes of an index, a manifest or a configuration; also containerd's limit for manifests.
 pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
@@ -30,6 +30,12 @@ pub(crate) struct Descriptor {
     /// Where a foreign layer is, which a registry need not have.
     #[serde(default)]
     pub(crate) urls: Vec<String>,
+}
+
+impl From<Blob> for Descriptor {
+    fn from(Blob { digest, size }: Blob) -> Self {
+        Self { digest, size, media_type: String::new(), platform: None, annotations: None, urls: Vec::new() }
+    }
 }
 
 impl Descriptor {
@@ -122,6 +128,7 @@ pub(crate) fn select<'a>(index: &'a [Descriptor], host: &Platform) -> Result<&'a
 pub(crate) struct Configuration {
     /// The digest of the blob, which is the image's ID.
     pub(crate) id: Digest,
+    pub(crate) bytes: Vec<u8>,
     pub(crate) config: ImageConfig,
     pub(crate) volumes: Vec<String>,
     /// The digests of the uncompressed layers, lowest first.
@@ -202,7 +209,7 @@ impl Configuration {
             stop_signal: execution.stop_signal.unwrap_or_default(),
         };
         let volumes = execution.volumes.unwrap_or_default().into_keys().collect();
-        Ok(Self { id: Digest::of(bytes), config, volumes, diff_ids })
+        Ok(Self { id: Digest::of(bytes), bytes: bytes.to_vec(), config, volumes, diff_ids })
     }
 }
 

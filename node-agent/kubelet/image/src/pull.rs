@@ -4,36 +4,33 @@
 
 mod auth;
 mod download;
+mod layers;
+mod neighbours;
 mod registries;
 mod resolve;
 mod session;
+mod spool;
 mod tls;
 mod transport;
 
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt};
-use tokio_util::sync::CancellationToken;
-
 use crate::error::StoreError;
-use crate::manifest::Descriptor;
-use crate::store::{Layer, Origin};
-use crate::{Credential, Digest, Image, Progress, Reference, Store};
-use download::Download;
+use crate::manifest::{Configuration, Descriptor};
+use crate::store::Origin;
+use crate::{Contents, Credential, Digest, Image, Progress, Reference, Store};
+use download::Sources;
 pub(crate) use download::Transfers;
+pub(crate) use layers::Turns;
+pub use neighbours::{FailedOffer, Neighbours, Offer};
 use registries::Registries;
 pub(crate) use resolve::Resolver;
 use resolve::current_digest;
 use session::Session;
+pub use spool::{BlobReader, BlobStage};
 use transport::Transport;
-
-/// Of one image, as in containerd.
-const MAX_CONCURRENT_DOWNLOADS: usize = 3;
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How registries are reached.
 #[derive(Clone, Debug)]
@@ -46,12 +43,14 @@ pub struct RegistryOptions {
     pub stall_timeout: Duration,
     /// The first pause before a request is repeated. It doubles.
     pub retry_delay: Duration,
+    /// The nodes that are asked for each layer before the registry.
+    pub neighbours: Option<Arc<dyn Neighbours>>,
 }
 
 impl Default for RegistryOptions {
     fn default() -> Self {
         let (stall_timeout, retry_delay) = (Duration::from_secs(30), Duration::from_secs(1));
-        Self { file: None, default_endpoint: true, stall_timeout, retry_delay }
+        Self { file: None, default_endpoint: true, stall_timeout, retry_delay, neighbours: None }
     }
 }
 
@@ -78,11 +77,24 @@ enum Failure {
     /// The connection failed or stalled.
     #[error("{0}")]
     Network(String),
+    /// The server accepted the connection, and closed it before its answer was complete.
+    #[error("{0}")]
+    Closed(String),
+    /// The server accepted the connection, and then was silent.
+    #[error("{0}")]
+    TimedOut(String),
     /// Any other answer that is of no use.
     #[error("{0}")]
     Protocol(String),
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+impl Failure {
+    /// Only a session tells the kinds of network failures apart, to decide whether it repeats a request.
+    fn into_network(self) -> Self {
+        if let Self::Closed(message) | Self::TimedOut(message) = self { Self::Network(message) } else { self }
+    }
 }
 
 impl Store {
@@ -114,7 +126,8 @@ impl Store {
         if endpoints.is_empty() {
             return Err(PullError::Config(failures.join("; ")));
         }
-        for endpoint in endpoints {
+        let count = endpoints.len();
+        for (position, endpoint) in endpoints.into_iter().enumerate() {
             let transport = match Transport::new(&endpoint, options).await {
                 Ok(transport) => transport,
                 Err(failure) => {
@@ -129,17 +142,15 @@ impl Store {
             );
             for credential in matching.into_iter().map(Some).chain([None]) {
                 let login = credential.map(|it| it.login.clone()).or_else(|| endpoint.login.clone());
+                let is_last = position + 1 == count;
                 let session =
-                    Arc::new(Session::new(transport.clone(), Arc::clone(&endpoint), login, options));
-                let failure = match self.pull_from(&session, reference, credential, progress).await {
+                    Arc::new(Session::new(transport.clone(), Arc::clone(&endpoint), login, options, is_last));
+                let failure = match self.pull_from(&session, reference, credential, options, progress).await {
                     Ok(image) => return Ok(image),
                     Err(failure) => failure,
                 };
                 if let Failure::Store(error) = &failure {
-                    // The good layers of a bad image are of no use, and a full disk needs the room.
-                    if let Err(error) = self.blocking(|store| store.sweep(Duration::ZERO)).await {
-                        tracing::warn!(%error, "failed to delete the layers of a failed pull, leaving them to garbage collection");
-                    }
+                    self.sweep_after_failure().await;
                     if !matches!(error, StoreError::Invalid(_)) {
                         return Err(PullError::Store(error.clone()));
                     }
@@ -155,11 +166,40 @@ impl Store {
         Err(PullError::Endpoints(failures))
     }
 
+    /// Gets an image from other nodes alone, as one of them has described it. The image gets no name.
+    pub async fn pull_contents(
+        &self,
+        contents: &Contents,
+        neighbours: Arc<dyn Neighbours>,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Image, PullError> {
+        let blobs: Vec<Descriptor> = contents.blobs.iter().map(|&blob| blob.into()).collect();
+        let configuration =
+            Configuration::parse(&contents.configuration, blobs.len(), true).map_err(PullError::Store)?;
+        let sources = Sources { neighbours: Some(neighbours), registry: None };
+        match self.assemble(&sources, &blobs, configuration, progress).await {
+            Ok(image) => Ok(image),
+            Err(Failure::Store(error)) => {
+                self.sweep_after_failure().await;
+                Err(PullError::Store(error))
+            }
+            Err(failure) => Err(PullError::Endpoints(vec![failure.to_string()])),
+        }
+    }
+
+    /// The good layers of a bad image are of no use, and a full disk needs the room.
+    async fn sweep_after_failure(&self) {
+        if let Err(error) = self.blocking(|store| store.sweep(Duration::ZERO)).await {
+            tracing::warn!(%error, "failed to delete the layers of a failed pull, leaving them to garbage collection");
+        }
+    }
+
     async fn pull_from(
         &self,
         session: &Arc<Session>,
         reference: &Reference,
         credential: Option<&Credential>,
+        options: &RegistryOptions,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Image, Failure> {
         // Held until the image has its name, so that a pull that starts meanwhile finds the one or the other.
@@ -169,9 +209,9 @@ impl Store {
             None => {
                 resolved = self.resolver.resolve(session, reference, credential).await?;
                 let configuration = resolved.configuration.clone();
-                let layers =
-                    self.pull_layers(session, &resolved.layers, &configuration.diff_ids, progress).await?;
-                (resolved.digest, self.blocking(move |store| store.add_record(configuration, &layers)).await?)
+                let sources =
+                    Sources { neighbours: options.neighbours.clone(), registry: Some(Arc::clone(session)) };
+                (resolved.digest, self.assemble(&sources, &resolved.layers, configuration, progress).await?)
             }
         };
         let (reference, credential) =
@@ -196,79 +236,16 @@ impl Store {
         Ok(digest.and_then(|digest| Some((digest, self.get(&reference.with_digest(digest))?))))
     }
 
-    /// Downloads the missing layers side by side, and unpacks them in order.
-    async fn pull_layers(
+    /// Gets the layers that are missing, and writes the image's record.
+    async fn assemble(
         &self,
-        session: &Arc<Session>,
+        sources: &Sources,
         blobs: &[Descriptor],
-        diff_ids: &[Digest],
+        configuration: Configuration,
         progress: &(dyn Fn(Progress) + Sync),
-    ) -> Result<Vec<Layer>, Failure> {
-        let chain = Digest::chain(diff_ids);
-        let wanted = chain.clone();
-        let present: Vec<_> =
-            self.blocking(move |store| wanted.iter().map(|id| store.layer(*id)).collect()).await?;
-        let join =
-            |(layer, blob): (Option<Layer>, _)| layer.ok_or_else(|| Download::join(self, session, blob));
-        let steps: Vec<Result<Layer, Arc<Download>>> = present.into_iter().zip(blobs).map(join).collect();
-        let downloads: Vec<_> = steps.iter().filter_map(|step| step.as_ref().err().cloned()).collect();
-        let meters: Vec<_> = downloads.iter().map(|download| download.meter()).collect();
-        let unpacked = AtomicUsize::new(0);
-        let report = || {
-            progress(Progress {
-                bytes: meters.iter().map(|meter| meter.received()).fold(0, u64::saturating_add),
-                total_bytes: meters.iter().map(|meter| meter.size).fold(0, u64::saturating_add),
-                layers: unpacked.load(Ordering::Relaxed),
-                total_layers: blobs.len(),
-            });
-        };
-
-        // A failure is noticed when its layer's turn comes, so that the layers below it are kept.
-        let download = futures::stream::iter(downloads)
-            .for_each_concurrent(MAX_CONCURRENT_DOWNLOADS, |download| async move {
-                drop(download.finished().await)
-            });
-        let unpack = async {
-            let mut layers: Vec<Layer> = Vec::new();
-            for (index, step) in steps.into_iter().enumerate() {
-                let lower = layers.iter().map(|layer| layer.fs.clone()).collect();
-                layers.push(match step {
-                    Ok(layer) => layer,
-                    Err(download) => {
-                        self.unpack_download(&download, (chain[index], diff_ids[index]), lower).await?
-                    }
-                });
-                unpacked.store(layers.len(), Ordering::Relaxed);
-            }
-            Ok(layers)
-        };
-        let (mut download, mut unpack) = (pin!(download.fuse()), pin!(unpack));
-        let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
-        loop {
-            tokio::select! {
-                layers = &mut unpack => return layers.inspect(|_| report()),
-                () = &mut download => {}
-                _ = ticks.tick() => report(),
-            }
-        }
-    }
-
-    async fn unpack_download(
-        &self,
-        download: &Download,
-        ids: (Digest, Digest),
-        lower: Vec<PathBuf>,
-    ) -> Result<Layer, Failure> {
-        let blob = download.finished().await?;
-        // Whoever comes second finds the layer there.
-        let turn = download.unpacking.clone().lock_owned().await;
-        let cancel = CancellationToken::new();
-        let _cancel_on_drop = cancel.clone().drop_guard();
-        let unpack = move |store: &Self| {
-            let _turn = turn;
-            store.add_layer(ids, blob, &lower, &cancel)
-        };
-        Ok(self.blocking(unpack).await?)
+    ) -> Result<Image, Failure> {
+        let layers = self.pull_layers(sources, blobs, &configuration.diff_ids, progress).await?;
+        Ok(self.blocking(move |store| store.add_record(configuration, &layers)).await?)
     }
 
     /// Runs disk work on a thread that may block.

@@ -1,5 +1,6 @@
 //! The bounds on what an image may make a node write, and the account that enforces them.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tokio_util::sync::CancellationToken;
@@ -32,12 +33,14 @@ impl Default for Limits {
 }
 
 /// How far a pull or an import is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Bytes downloaded, or read from the archive.
     pub bytes: u64,
     /// Bytes to download or read; 0 if that is not known.
     pub total_bytes: u64,
+    /// The part of `bytes` that each other node has sent. The rest is from the registry.
+    pub neighbours: BTreeMap<String, u64>,
     /// Layers that are unpacked.
     pub layers: usize,
     /// Layers of the image; 0 until its manifest is read.

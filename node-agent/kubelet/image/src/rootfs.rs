@@ -15,7 +15,7 @@ use rustix::io::Errno;
 /// As the kernel's `MAXSYMLINKS`.
 const MAX_LINKS: usize = 40;
 /// The most folders above a file. Removing a tree takes a descriptor and a stack frame for each.
-const MAX_DEPTH: usize = 128;
+pub(crate) const MAX_DEPTH: usize = 128;
 const MAX_READ: u64 = 10 << 20;
 
 /// The extended attribute that marks a folder as hiding the content of its namesakes below. Only the host's root can use
@@ -55,6 +55,11 @@ impl Node {
 impl Rootfs {
     pub(crate) fn new(layers: Vec<PathBuf>) -> Self {
         Self { layers }
+    }
+
+    /// The index of the highest layer.
+    pub(crate) fn top(&self) -> usize {
+        self.layers.len() - 1
     }
 
     pub(crate) fn root(&self) -> Dir {

@@ -2,18 +2,21 @@
 //!
 //! ```text
 //! names/HASH.json    a tag or digest → an image ID, and who may use it
-//! records/ID.json    an image's configuration and chain IDs; its mtime is the last use
-//! layers/CHAIN/fs/   an unpacked layer, and beside it its `size`
+//! records/ID.json    an image's parameters and chain IDs; its mtime is the last use
+//! configs/ID.json    an image's configuration as it came, for other nodes
+//! layers/CHAIN/fs/   an unpacked layer, and beside it its `size`, its `blob` and `blob.json`
 //! tmp/               layers on their way in or out
 //! ```
 //!
-//! Each is on disk before what points to it is written, so after a power cut an image is whole or absent.
+//! An image is used before it is on the disk. After a power cut it is whole or absent all the same: see [`durability`].
 //!
 //! Nothing is cached in memory, and `flock` is the only coordination, so the agent and `litek8s image` work on one store
 //! at the same time. Whoever needs a record or a layer holds a shared lock on it; whoever removes one must get the
 //! exclusive lock. The file `lock` serializes the short steps that change names or take a layer in or out.
 
+mod blobs;
 mod collect;
+mod durability;
 mod layers;
 mod lock;
 mod records;
@@ -25,10 +28,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::error::{Result, StoreError};
-use crate::pull::{Resolver, Transfers};
+use crate::pull::{Resolver, Transfers, Turns};
 use crate::{Credential, Digest, Image, Limits, Reference};
+pub(crate) use blobs::BlobFile;
+pub use blobs::{Blob, Contents};
 pub use collect::{Collected, GcPolicy};
-pub(crate) use layers::Layer;
+pub(crate) use layers::{Layer, LayerId};
 pub(crate) use lock::ImageLease;
 use lock::Lock;
 pub(crate) use records::Origin;
@@ -37,16 +42,22 @@ pub use remove::Removal;
 
 const NAMES: &str = "names";
 const RECORDS: &str = "records";
+const CONFIGS: &str = "configs";
 const LAYERS: &str = "layers";
 const TEMPORARY: &str = "tmp";
+/// Files in a layer's folder.
+const SIZE: &str = "size";
+const BLOB: &str = "blob";
 
 /// The images of a node. Methods that are not `async` block on the disk.
 #[derive(Clone, Debug)]
 pub struct Store {
     dir: Arc<Path>,
+    boot_id: Arc<str>,
     pub(crate) limits: Limits,
     pub(crate) resolver: Arc<Resolver>,
     pub(crate) transfers: Arc<Transfers>,
+    pub(crate) turns: Arc<Turns>,
 }
 
 /// One line of [`Store::list`].
@@ -77,7 +88,14 @@ impl Store {
                 .map_err(|e| StoreError::io("create", folder, e))?;
         }
         let dir = dir.canonicalize().map_err(|error| StoreError::io("open", dir, error))?;
-        let store = Self { dir: dir.into(), limits, resolver: Arc::default(), transfers: Arc::default() };
+        let store = Self {
+            dir: dir.into(),
+            boot_id: durability::boot_id()?.into(),
+            limits,
+            resolver: Arc::default(),
+            transfers: Arc::default(),
+            turns: Arc::default(),
+        };
         // Creates the lock file while there is room for it.
         drop(store.lock()?);
         Ok(store)
@@ -135,8 +153,8 @@ impl Store {
         let Some(lease) = ImageLease::acquire(&self.record_path(id))? else { return Ok(None) };
         let Some(Record { config, volumes, layers }) = self.record(id)? else { return Ok(None) };
         let size = layers.iter().map(|layer| layer.size).sum();
-        let layers: Vec<_> = layers.iter().map(|layer| self.layer_fs(layer.chain_id)).collect();
-        let is_whole = layers.iter().all(|layer| layer.is_dir());
+        let is_whole = layers.iter().all(|layer| self.layer_size(&self.layer_dir(layer.chain_id)).is_some());
+        let layers = layers.iter().map(|layer| self.layer_fs(layer.chain_id)).collect();
         let lease = Some(Arc::new(lease));
         Ok(is_whole.then(|| Image {
             id: id.to_string(),

@@ -1,4 +1,4 @@
-//! Readers: parts of files, decompression, digests and counts.
+//! Readers: parts of files, decompression and counts.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::digest::Hasher;
 use crate::error::{StoreError, excerpt};
 
 pub(crate) const BUFFER: usize = 128 << 10;
@@ -73,20 +72,6 @@ pub(crate) fn decompress<'a>(mut input: impl Read + 'a) -> io::Result<Box<dyn Re
             Box::new(decoder)
         }
     })
-}
-
-/// Hashes what passes through.
-pub(crate) struct Hashing<'a, R> {
-    pub(crate) inner: R,
-    pub(crate) hasher: &'a mut Hasher,
-}
-
-impl<R: Read> Read for Hashing<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.inner.read(buffer)?;
-        self.hasher.update(&buffer[..read]);
-        Ok(read)
-    }
 }
 
 /// Counts what passes through, for an owner who has given the reader away.

@@ -1,6 +1,7 @@
 //! Unpacks a layer into a folder that overlayfs takes as a `lowerdir`. Nothing outside that folder changes, whatever the
 //! layer holds.
 
+mod decoded;
 mod entry;
 mod tree;
 
@@ -8,12 +9,16 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::Digest;
-use crate::error::{Result, StoreError, excerpt, verify};
+use crate::error::{Result, StoreError, excerpt};
 use crate::quota::Quota;
-use crate::stream::{BUFFER, Hashing, decompress, unreadable};
+use crate::stream::{BUFFER, unreadable};
 use crate::tar::Reader;
+use decoded::{Decoded, with_decoded};
 use entry::Entry;
 use tree::Tree;
+
+/// Waits until the layers below are unpacked, and returns their folders, lowest first.
+pub(crate) type Lower<'a> = &'a dyn Fn() -> Result<Vec<PathBuf>>;
 
 /// Why an entry was not written.
 #[derive(Debug, thiserror::Error)]
@@ -50,19 +55,21 @@ impl EntryError {
     }
 }
 
-/// Unpacks `blob`, a tar archive that may be compressed, into the empty folder `target`. `lower` are the layers below it,
-/// lowest first. After an error `target` holds a part of the layer.
+/// Unpacks `blob`, a tar archive that may be compressed, into the empty folder `target`. It asks for `lower` at the first
+/// entry that depends on the layers below, or else at the end. After an error `target` holds a part of the layer.
 pub(crate) fn unpack(
-    blob: impl Read,
+    blob: impl Read + Send,
     diff_id: Digest,
     target: &Path,
-    lower: &[PathBuf],
+    lower: Lower<'_>,
     quota: &mut Quota,
 ) -> Result<()> {
-    let mut hasher = diff_id.hasher();
-    let mut stream = Hashing { inner: decompress(blob).map_err(unreadable)?, hasher: &mut hasher };
+    with_decoded(blob, diff_id, |stream| write_entries(stream, target, lower, quota))
+}
+
+fn write_entries(stream: &mut Decoded, target: &Path, lower: Lower<'_>, quota: &mut Quota) -> Result<()> {
     let mut tree = Tree::new(target, lower, quota).map_err(|error| error.at(b"/", target))?;
-    let mut archive = Reader::new(&mut stream);
+    let mut archive = Reader::new(&mut *stream);
     let mut buffer = vec![0; BUFFER];
     while let Some(header) = archive.next_entry().map_err(unreadable)? {
         let mut write = || -> Result<(), EntryError> {
@@ -80,9 +87,7 @@ pub(crate) fn unpack(
     }
     tree.finish().map_err(|error| error.at(b"/", target))?;
     // The digest covers the padding after the last entry.
-    copy(&mut stream, &mut io::sink(), quota, &mut buffer).map_err(|error| error.at(b"/", target))?;
-    drop(stream);
-    verify(hasher.finish(), diff_id)
+    copy(stream, &mut io::sink(), quota, &mut buffer).map(drop).map_err(|error| error.at(b"/", target))
 }
 
 /// Copies to the end of `from`, at the expense of `quota`. Returns the number of bytes.

@@ -30,6 +30,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_URLS: usize = 8;
 /// How often a request is repeated that was throttled, or a download that got no further.
 pub(super) const MAX_RETRIES: u32 = 3;
+/// How often a manifest or a configuration is asked for if the connection breaks, as in containerd.
+const MAX_ATTEMPTS: u32 = 5;
 /// A longer wait is left to the pod's back-off, so that its status shows the reason meanwhile.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
@@ -38,6 +40,8 @@ pub(super) struct Session {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) login: Option<Login>,
     pub(super) retry_delay: Duration,
+    /// Whether no other endpoint comes after this one.
+    is_last: bool,
     /// The answer to the latest challenge.
     authorization: Mutex<Option<HeaderValue>>,
 }
@@ -48,8 +52,16 @@ impl Session {
         endpoint: Arc<Endpoint>,
         login: Option<Login>,
         options: &RegistryOptions,
+        is_last: bool,
     ) -> Self {
-        Self { transport, endpoint, login, retry_delay: options.retry_delay, authorization: Mutex::default() }
+        Self {
+            transport,
+            endpoint,
+            login,
+            retry_delay: options.retry_delay,
+            is_last,
+            authorization: Mutex::default(),
+        }
     }
 
     /// Whether the registry has asked who we are.
@@ -58,13 +70,15 @@ impl Session {
     }
 
     pub(super) async fn manifest(&self, version: &str) -> Result<Vec<u8>, Failure> {
-        let response = self.request_manifest(Method::GET, version).await?;
-        read_body(response, MAX_DOCUMENT).await
+        self.repeating(|| async {
+            read_body(self.request_manifest(Method::GET, version).await?, MAX_DOCUMENT).await
+        })
+        .await
     }
 
     /// The digest of a manifest, if the registry tells it without the manifest.
     pub(super) async fn head_manifest(&self, version: &str) -> Result<Option<Digest>, Failure> {
-        let response = self.request_manifest(Method::HEAD, version).await?;
+        let response = self.repeating(|| self.request_manifest(Method::HEAD, version)).await?;
         Ok(response
             .headers()
             .get("docker-content-digest")
@@ -72,7 +86,8 @@ impl Session {
     }
 
     pub(super) async fn config(&self, config: &Descriptor) -> Result<Vec<u8>, Failure> {
-        let bytes = read_body(self.blob(config, 0).await?, MAX_DOCUMENT).await?;
+        let bytes =
+            self.repeating(|| async { read_body(self.blob(config, 0).await?, MAX_DOCUMENT).await }).await?;
         verify_bytes(&bytes, config.digest).map_err(|error| error.within("image configuration"))?;
         Ok(bytes)
     }
@@ -91,6 +106,23 @@ impl Session {
             }
         }
         result
+    }
+
+    /// Repeats `attempt`, with its request for a token, when the connection breaks. A cache that fetches on demand may
+    /// also be silent for long. That is waited out only at the last endpoint, so a mirror that hangs costs one timeout.
+    async fn repeating<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        for _ in 1..MAX_ATTEMPTS {
+            match attempt().await {
+                Err(Failure::Closed(_)) => {}
+                Err(Failure::TimedOut(_)) if self.is_last => {}
+                result => return result.map_err(Failure::into_network),
+            }
+            tokio::time::sleep(self.retry_delay).await;
+        }
+        attempt().await.map_err(Failure::into_network)
     }
 
     async fn blob_at(&self, url: Url, name: &str, offset: u64) -> Result<Response, Failure> {
@@ -154,6 +186,7 @@ impl Session {
             endpoint,
             login: None,
             retry_delay: self.retry_delay,
+            is_last: self.is_last,
             authorization: Mutex::default(),
         }
     }
@@ -214,14 +247,20 @@ async fn refusal(action: &str, response: Response) -> Failure {
     struct Detail {
         message: String,
     }
-    let status = response.status();
+    let (status, host) = (response.status(), excerpt(response.url().host_str().unwrap_or_default()));
     let body = read_body(response, 64 << 10).await.unwrap_or_default();
     let detail = serde_json::from_slice::<Errors>(&body).ok().and_then(|body| body.errors.into_iter().next());
     let detail = detail.map(|detail| format!(" ({})", excerpt(detail.message))).unwrap_or_default();
     let message = format!("failed to {action}: {status}{detail}");
     match status.as_u16() {
-        401 | 403 => Failure::Refused(format!(
+        401 => Failure::Refused(format!(
             "{message}: the repository does not exist or needs an image pull secret"
+        )),
+        403 if detail.is_empty() => Failure::Refused(format!(
+            "{message}: {host} gave no reason; a proxy, a firewall or the registry's CDN may be blocking this node"
+        )),
+        403 => Failure::Refused(format!(
+            "{message}: check the image's name, the rights of its pull secret and the registry's policies"
         )),
         404 | 405 => Failure::Refused(message),
         _ => Failure::Protocol(message),

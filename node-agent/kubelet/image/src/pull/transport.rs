@@ -99,8 +99,10 @@ pub(super) fn is_same_server(from: &Url, to: &Url) -> bool {
 /// Describes a failed connection by its deepest cause, and without the URL, which may be a signed one.
 pub(super) fn network(error: reqwest::Error) -> Failure {
     let host = error.url().and_then(|url| url.host_str()).unwrap_or("the registry").to_owned();
+    let was_connected = !error.is_connect() && !error.is_builder();
     if error.is_timeout() {
-        return Failure::Network(format!("timed out waiting for {host}"));
+        let message = format!("timed out waiting for {host}");
+        return if was_connected { Failure::TimedOut(message) } else { Failure::Network(message) };
     }
     let cause = excerpt(litek8s_http::root_cause(error));
     let hint = if cause.contains("InvalidContentType") {
@@ -112,7 +114,8 @@ pub(super) fn network(error: reqwest::Error) -> Failure {
     } else {
         ""
     };
-    Failure::Network(format!("the connection to {host} failed: {cause}{hint}"))
+    let message = format!("the connection to {host} failed: {cause}{hint}");
+    if was_connected { Failure::Closed(message) } else { Failure::Network(message) }
 }
 
 #[cfg(test)]

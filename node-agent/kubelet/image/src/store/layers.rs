@@ -1,19 +1,34 @@
-//! Takes layers into the store. A folder under `layers/` is always complete and on disk.
+//! Takes layers into the store. A folder under `layers/` was complete and verified when it got there.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use tokio_util::sync::CancellationToken;
 
 use super::lock::Lock;
-use super::{LAYERS, Store, TEMPORARY};
+use super::{BLOB, LAYERS, SIZE, Store, TEMPORARY};
 use crate::Digest;
 use crate::error::{Result, StoreError};
 use crate::quota::Quota;
-use crate::stream::Section;
-use crate::unpack::unpack;
+use crate::unpack::{Lower, unpack};
+
+/// A layer at its place in an image.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LayerId {
+    /// The number of layers below it.
+    pub(crate) position: usize,
+    pub(crate) chain_id: Digest,
+    pub(crate) diff_id: Digest,
+}
+
+impl LayerId {
+    pub(crate) fn of_image(diff_ids: &[Digest]) -> Vec<Self> {
+        let ids = Digest::chain(diff_ids).into_iter().zip(diff_ids).enumerate();
+        ids.map(|(position, (chain_id, &diff_id))| Self { position, chain_id, diff_id }).collect()
+    }
+}
 
 /// A layer that cannot be removed while this value is alive, although no record may point to it yet.
 #[derive(Debug)]
@@ -28,7 +43,7 @@ pub(crate) struct Layer {
 /// A folder under `tmp/`, which is deleted with this value unless it was renamed.
 struct Draft {
     path: PathBuf,
-    lock: Lock,
+    _lock: Lock,
 }
 
 impl Drop for Draft {
@@ -67,38 +82,43 @@ impl Store {
         self.lease_layer(chain_id, &self.lock()?)
     }
 
-    fn lease_layer(&self, chain_id: Digest, _store: &Lock) -> Result<Option<Layer>> {
-        let (dir, fs) = (self.layer_dir(chain_id), self.layer_fs(chain_id));
-        let Some(lock) = Lock::shared(&dir)?.filter(|_| fs.is_dir()) else { return Ok(None) };
-        lock.touch();
-        let size = std::fs::read_to_string(dir.join("size")).ok().and_then(|size| size.parse().ok());
-        Ok(Some(Layer { chain_id, size: size.unwrap_or(0), fs, _lock: lock }))
+    /// The bytes of the layer in `dir`, with its blob. It is `None` unless the layer can be used: a power cut may have
+    /// damaged a layer of an earlier boot that has no durable `size` file.
+    pub(super) fn layer_size(&self, dir: &Path) -> Option<u64> {
+        let size =
+            self.versions(dir.join(SIZE)).iter().find_map(|path| std::fs::read_to_string(path).ok())?;
+        let blob = dir.join(BLOB).metadata().map_or(0, |blob| blob.len());
+        dir.join("fs").is_dir().then(|| size.parse().unwrap_or(0) + blob)
     }
 
-    /// Unpacks `blob` on top of `lower`, unless the layer is there already.
+    fn lease_layer(&self, chain_id: Digest, _store: &Lock) -> Result<Option<Layer>> {
+        let dir = self.layer_dir(chain_id);
+        let Some((lock, size)) = Lock::shared(&dir)?.zip(self.layer_size(&dir)) else { return Ok(None) };
+        lock.touch();
+        Ok(Some(Layer { chain_id, size, fs: self.layer_fs(chain_id), _lock: lock }))
+    }
+
+    /// Unpacks `blob`, which has `size` bytes, unless the layer is there already. It does not wait for the disk.
     pub(crate) fn add_layer(
         &self,
-        (chain_id, diff_id): (Digest, Digest),
-        blob: Section,
-        lower: &[PathBuf],
+        id: LayerId,
+        blob: impl Read + Send,
+        size: u64,
+        lower: Lower<'_>,
         cancel: &CancellationToken,
     ) -> Result<Layer> {
-        if let Some(layer) = self.layer(chain_id)? {
+        if let Some(layer) = self.layer(id.chain_id)? {
             return Ok(layer);
         }
         let draft = self.draft()?;
         let failed = |error: io::Error| StoreError::io("write", &draft.path, error);
         let fs = draft.path.join("fs");
         std::fs::create_dir(&fs).map_err(failed)?;
-        let mut quota = Quota::new(&self.dir, self.limits, blob.len, cancel.clone());
-        unpack(blob, diff_id, &fs, lower, &mut quota)
-            .map_err(|error| error.within(format_args!("layer {}", lower.len() + 1)))?;
-        std::fs::write(draft.path.join("size"), quota.bytes().to_string()).map_err(failed)?;
-        // Without this the rename can reach the disk before the files' content, and a power cut leaves them empty.
-        rustix::fs::syncfs(draft.lock.file()).map_err(|errno| failed(errno.into()))?;
-        let layer = self.publish(&draft.path, chain_id)?;
-        sync_dir(&self.dir.join(LAYERS))?;
-        Ok(layer)
+        let mut quota = Quota::new(&self.dir, self.limits, size, cancel.clone());
+        unpack(blob, id.diff_id, &fs, lower, &mut quota)
+            .map_err(|error| error.within(format_args!("layer {}", id.position + 1)))?;
+        std::fs::write(self.unsynced(&draft.path.join(SIZE)), quota.bytes().to_string()).map_err(failed)?;
+        self.publish(&draft.path, id.chain_id)
     }
 
     fn draft(&self) -> Result<Draft> {
@@ -107,7 +127,7 @@ impl Store {
         std::fs::create_dir(&path).map_err(|error| StoreError::io("create", &path, error))?;
         let lock =
             Lock::shared(&path)?.ok_or_else(|| StoreError::io("lock", &path, io::ErrorKind::NotFound))?;
-        Ok(Draft { path, lock })
+        Ok(Draft { path, _lock: lock })
     }
 
     /// If another process was faster, its folder is taken.
@@ -116,14 +136,12 @@ impl Store {
         if let Some(layer) = self.lease_layer(chain_id, &store)? {
             return Ok(layer);
         }
-        // Only if someone deleted `fs` by hand is there a folder in the way.
-        let _ = std::fs::remove_dir_all(&dir);
+        // A power cut has made this folder void, or someone has deleted a part of it. The next sweep deletes it.
+        if dir.exists() {
+            std::fs::rename(&dir, self.temporary_path()?).map_err(|e| StoreError::io("delete", &dir, e))?;
+        }
         std::fs::rename(draft, &dir).map_err(|error| StoreError::io("create", &dir, error))?;
         self.lease_layer(chain_id, &store)?
             .ok_or_else(|| StoreError::io("open", dir, io::ErrorKind::NotFound))
     }
-}
-
-pub(super) fn sync_dir(dir: &Path) -> Result<()> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| StoreError::io("sync", dir, error))
 }

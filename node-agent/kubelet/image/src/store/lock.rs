@@ -43,10 +43,6 @@ impl Lock {
         }
     }
 
-    pub(super) fn file(&self) -> &File {
-        &self.0
-    }
-
     /// Sets the mtime, by which the collector judges age. On a read-only disk nothing is collected anyway.
     pub(super) fn touch(&self) {
         let _ = self.0.set_modified(SystemTime::now());

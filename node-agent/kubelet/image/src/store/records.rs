@@ -1,12 +1,15 @@
 //! The small files of the store: records of images, and the names that point to them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Layer, NAMES, RECORDS, Store, entries};
+use super::durability::write_unsynced;
+use super::lock::Lock;
+use super::{CONFIGS, Layer, NAMES, RECORDS, Store, entries};
 use crate::error::{Result, StoreError};
 use crate::manifest::Configuration;
 use crate::{Credential, Digest, Image, ImageConfig, Reference};
@@ -76,12 +79,19 @@ impl Name {
 impl Store {
     /// Writes the record of an image whose layers are all there. The image is held, so that it can be named.
     pub(crate) fn add_record(&self, configuration: Configuration, layers: &[Layer]) -> Result<Image> {
-        let Configuration { id, config, volumes, .. } = configuration;
+        let Configuration { id, bytes, config, volumes, .. } = configuration;
         let layers = layers.iter().map(|layer| LayerRecord { chain_id: layer.chain_id, size: layer.size });
-        let _store = self.lock()?;
+        let store = self.lock()?;
+        if self.configuration(id).is_none() {
+            // It is not made when the store is opened, since a store of 0.4.0 must open on a full disk.
+            let folder = self.dir.join(CONFIGS);
+            litek8s_daemon::files::private_directory(&folder)
+                .map_err(|e| StoreError::io("create", folder, e))?;
+            write_unsynced(&self.configuration_path(id), &bytes, &store)?;
+        }
         // Replacing the file would void the locks of those who use the image.
         if self.record(id)?.is_none() {
-            write(&self.record_path(id), &Record { config, volumes, layers: layers.collect() })?;
+            write(&self.record_path(id), &Record { config, volumes, layers: layers.collect() }, &store)?;
         }
         self.lease_image(id, None)?.ok_or_else(|| StoreError::NotFound(id.to_string()))
     }
@@ -96,13 +106,13 @@ impl Store {
     ) -> Result<Image> {
         let id = image.id.parse().map_err(StoreError::invalid)?;
         image.repo_digest = manifest.map(|digest| reference.with_digest(digest).to_string());
-        let _store = self.lock()?;
+        let store = self.lock()?;
         for name in image.repo_digest.iter().cloned().chain([reference.to_string()]) {
             let fingerprints = match origin {
                 Origin::Import | Origin::Pull(None) => None,
                 Origin::Pull(Some(credential)) => Some(credential.fingerprints(&name)),
             };
-            let (path, old) = (self.name_path(&name), self.name(&name)?);
+            let old = self.name(&name)?;
             let imported = matches!(origin, Origin::Import);
             let mut new =
                 Name { name, image: id, repo_digest: image.repo_digest.clone(), imported, fingerprints };
@@ -112,7 +122,7 @@ impl Store {
             // Only tags pin an image that has one: else each version ever imported under it would stay.
             new.imported &= new.name == reference.to_string() || old.as_ref().is_some_and(|old| old.imported);
             if old.as_ref() != Some(&new) {
-                write(&path, &new)?;
+                write(&self.unsynced(&self.name_path(&new.name)), &new, &store)?;
             }
         }
         Ok(image)
@@ -120,6 +130,15 @@ impl Store {
 
     pub(super) fn record_path(&self, id: Digest) -> PathBuf {
         self.dir.join(RECORDS).join(format!("{}.json", id.hex()))
+    }
+
+    fn configuration_path(&self, id: Digest) -> PathBuf {
+        self.dir.join(CONFIGS).join(format!("{}.json", id.hex()))
+    }
+
+    /// The configuration blob of an image. 0.4.0 kept none.
+    pub(super) fn configuration(&self, id: Digest) -> Option<Vec<u8>> {
+        std::fs::read(self.configuration_path(id)).ok().filter(|bytes| Digest::of(bytes) == id)
     }
 
     /// A name can be longer than a file's, so the file has its hash.
@@ -132,7 +151,11 @@ impl Store {
     }
 
     pub(super) fn name(&self, name: &str) -> Result<Option<Name>> {
-        read(&self.name_path(name))
+        self.name_at(self.name_path(name))
+    }
+
+    fn name_at(&self, durable: PathBuf) -> Result<Option<Name>> {
+        self.versions(durable).iter().find_map(|path| read(path).transpose()).transpose()
     }
 
     /// Sorted.
@@ -145,8 +168,10 @@ impl Store {
     /// Sorted.
     pub(super) fn names(&self) -> Result<Vec<Name>> {
         let mut names: Vec<Name> = Vec::new();
-        for path in entries(&self.dir.join(NAMES))?.iter().filter(|path| key(path).is_some()) {
-            names.extend(read(path)?);
+        let durable = |path: PathBuf| if self.is_unsynced(&path) { path.with_extension("") } else { path };
+        let paths: BTreeSet<_> = entries(&self.dir.join(NAMES))?.into_iter().map(durable).collect();
+        for path in paths.into_iter().filter(|path| key(path).is_some()) {
+            names.extend(self.name_at(path)?);
         }
         names.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(names)
@@ -159,7 +184,7 @@ pub(super) fn key(path: &Path) -> Option<Digest> {
 }
 
 /// `None` if the file is absent or damaged; the next pull or import then writes it again.
-fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes)
             .inspect_err(
@@ -171,10 +196,9 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     }
 }
 
-fn write(path: &Path, value: &impl Serialize) -> Result<()> {
-    let bytes = serde_json::to_vec(value).map_err(io::Error::from);
-    let written = bytes.and_then(|bytes| litek8s_daemon::files::write_private(path, &bytes));
-    written.map_err(|error| StoreError::io("write", path, error))
+pub(super) fn write(path: &Path, value: &impl Serialize, store: &Lock) -> Result<()> {
+    let bytes = serde_json::to_vec(value).map_err(|error| StoreError::io("write", path, error))?;
+    write_unsynced(path, &bytes, store)
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use super::layers::sync_dir;
+use super::durability::sync_dir;
 use super::lock::Lock;
 use super::records::key;
-use super::{ImageSummary, LAYERS, NAMES, RECORDS, Store, TEMPORARY, entries, modified};
+use super::{CONFIGS, ImageSummary, LAYERS, NAMES, RECORDS, Store, TEMPORARY, entries, modified};
 use crate::error::{Result, StoreError, excerpt};
 use crate::{Digest, Reference};
 
@@ -34,7 +34,7 @@ impl Store {
         if let Some(tag) = name.filter(is_tag)
             && image.names.iter().any(|other| is_tag(other) && *other != tag)
         {
-            remove_file(&self.name_path(&tag))?;
+            self.remove_name(&tag)?;
             return Ok(vec![tag]);
         }
         if !self.remove_image(image, removal, &store)? {
@@ -49,11 +49,17 @@ impl Store {
     pub(super) fn remove_image(&self, image: &ImageSummary, removal: Removal, _store: &Lock) -> Result<bool> {
         let record = self.record_path(image.id);
         let Some(_unused) = Lock::try_exclusive(&record)? else { return Ok(false) };
-        image.names.iter().try_for_each(|name| remove_file(&self.name_path(name)))?;
+        image.names.iter().try_for_each(|name| self.remove_name(name))?;
         if removal == Removal::Complete {
             remove_file(&record)?;
         }
         Ok(true)
+    }
+
+    fn remove_name(&self, name: &str) -> Result<()> {
+        // The durable file goes first, or its older meaning would show for a moment.
+        let versions = self.versions(self.name_path(name));
+        versions.iter().rev().filter(|path| path.exists()).try_for_each(|path| remove_file(path))
     }
 
     /// Deletes what processes left behind when they died, and the layers that belong to no image and were not used for
@@ -81,7 +87,9 @@ impl Store {
     fn retire_layers(&self, min_age: Duration) -> Result<u64> {
         let _store = self.lock()?;
         for folder in [NAMES, RECORDS] {
-            let drafts = entries(&self.dir.join(folder))?.into_iter().filter(|path| key(path).is_none());
+            let drafts = entries(&self.dir.join(folder))?
+                .into_iter()
+                .filter(|path| key(path).is_none() && !self.is_unsynced(path));
             drafts.filter(|path| path.is_file()).try_for_each(|path| remove_file(&path))?;
         }
         let mut used = BTreeSet::new();
@@ -95,6 +103,12 @@ impl Store {
                 },
             }
         }
+        // The first image makes this folder.
+        for path in entries(&self.dir.join(CONFIGS)).unwrap_or_default() {
+            if key(&path).is_none_or(|id| !self.record_path(id).exists()) {
+                remove_file(&path)?;
+            }
+        }
         let mut freed = 0;
         for dir in entries(&self.dir.join(LAYERS))? {
             let chain_id = dir.file_name().and_then(|name| Digest::from_hex(name.to_str()?));
@@ -104,8 +118,7 @@ impl Store {
                 continue;
             }
             if let Some(_unused) = Lock::try_exclusive(&dir)? {
-                let size =
-                    std::fs::read_to_string(dir.join("size")).ok().and_then(|size| size.parse::<u64>().ok());
+                let size = self.layer_size(&dir);
                 std::fs::rename(&dir, self.temporary_path()?)
                     .map_err(|e| StoreError::io("delete", &dir, e))?;
                 freed += size.unwrap_or(0).max(1);

@@ -3,6 +3,9 @@
 //! Two independent guards keep writes inside it. [`Rootfs`] resolves the links in an entry's parent folder itself, and
 //! the kernel opens the result with `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`. The last component is created relative to
 //! that descriptor, and never followed.
+//!
+//! An entry in a folder that this layer has already listed does not depend on the layers below. Most layers have no
+//! other entries, and so can be written before those below are finished.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -19,10 +22,10 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::entry::{Attributes, Entry, Kind, mtime_of};
-use super::{EntryError, copy};
+use super::{EntryError, Lower, copy};
 use crate::error::StoreError;
 use crate::quota::Quota;
-use crate::rootfs::{Dir, Node, Rootfs, opaque_attribute};
+use crate::rootfs::{MAX_DEPTH, Node, Rootfs, opaque_attribute};
 
 type Result<T> = std::result::Result<T, EntryError>;
 
@@ -30,13 +33,15 @@ type Result<T> = std::result::Result<T, EntryError>;
 pub(super) struct Tree<'a> {
     pub(super) quota: &'a mut Quota,
     root: OwnedFd,
-    /// The layers below, and this one on top.
-    view: Rootfs,
-    top: usize,
+    target: &'a Path,
+    lower: Lower<'a>,
+    /// The layers below with this one on top, once an entry has needed them.
+    view: Option<Rc<Rootfs>>,
     /// The folder that is being written to.
     current: Option<Current>,
     /// The previous entry's folder, as the archive spells it and as it resolved. Most entries share it.
-    previous: Option<(PathBuf, Rc<Dir>)>,
+    previous: Option<(PathBuf, Rc<Path>)>,
+    is_root_listed: bool,
     is_root_opaque: bool,
 }
 
@@ -48,11 +53,20 @@ struct Current {
 }
 
 impl<'a> Tree<'a> {
-    pub(super) fn new(target: &Path, lower: &[PathBuf], quota: &'a mut Quota) -> Result<Self> {
+    pub(super) fn new(target: &'a Path, lower: Lower<'a>, quota: &'a mut Quota) -> Result<Self> {
         let root = fs::open(target, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        set_attributes(&root, &Attributes::inherit(lower.last().map(|below| below.metadata()).transpose()?))?;
-        let view = Rootfs::new(lower.iter().cloned().chain([target.to_owned()]).collect());
-        Ok(Self { quota, root, view, top: lower.len(), current: None, previous: None, is_root_opaque: false })
+        let (view, current, previous) = (None, None, None);
+        Ok(Self {
+            quota,
+            root,
+            target,
+            lower,
+            view,
+            current,
+            previous,
+            is_root_listed: false,
+            is_root_opaque: false,
+        })
     }
 
     pub(super) fn apply(&mut self, entry: &Entry, content: &mut dyn Read, buffer: &mut [u8]) -> Result<()> {
@@ -64,12 +78,12 @@ impl<'a> Tree<'a> {
             Kind::Opaque => {
                 let dir = self.create_parents(path)?;
                 self.previous = None;
-                self.set_opaque(&dir.path)
+                self.set_opaque(&dir)
             }
             Kind::Whiteout => self.whiteout(parent, name),
             Kind::Dir => {
                 let dir = self.create_parents(parent)?;
-                self.create_dir(&dir.path, name, attributes)
+                self.create_dir(&dir, name, attributes)
             }
             Kind::File { size } => {
                 let mut file = self.create_file(parent, name)?;
@@ -103,17 +117,35 @@ impl<'a> Tree<'a> {
             return Err(StoreError::invalid("the root must be a directory").into());
         }
         self.leave()?;
+        self.is_root_listed = true;
         set_attributes(&self.root, &entry.attributes)
     }
 
     pub(super) fn finish(mut self) -> Result<()> {
+        let view = self.view()?;
+        let root_of = |layer| view.host_path(layer, Path::new(""));
         // Overlayfs ignores the opaque mark on a layer's root, so each name below is hidden by itself.
-        for layer in (0..self.top).filter(|_| self.is_root_opaque).collect::<Vec<_>>() {
-            for below in self.view.host_path(layer, Path::new("")).read_dir()? {
+        for layer in 0..if self.is_root_opaque { view.top() } else { 0 } {
+            for below in root_of(layer).read_dir()? {
                 self.whiteout(Path::new(""), &below?.file_name())?;
             }
         }
-        self.leave()
+        self.leave()?;
+        if !self.is_root_listed {
+            let below = view.top().checked_sub(1).map(|layer| root_of(layer).metadata()).transpose()?;
+            set_attributes(&self.root, &Attributes::inherit(below))?;
+        }
+        Ok(())
+    }
+
+    /// The merged view. The first call waits for the layers below.
+    fn view(&mut self) -> Result<Rc<Rootfs>> {
+        if let Some(view) = &self.view {
+            return Ok(Rc::clone(view));
+        }
+        let mut layers = (self.lower)()?;
+        layers.push(self.target.to_owned());
+        Ok(Rc::clone(self.view.insert(Rc::new(Rootfs::new(layers)))))
     }
 
     /// Opens a folder of this layer by a path that has no links.
@@ -140,32 +172,37 @@ impl<'a> Tree<'a> {
         Ok(fs::futimens(&current.fd, &timestamps(current.mtime))?)
     }
 
-    /// Resolves a folder in the merged view, and creates what this layer lacks of it. A link below stays a link, and a
-    /// folder below keeps its owner and mode.
-    fn create_parents(&mut self, path: &Path) -> Result<Rc<Dir>> {
+    /// Resolves a folder in the merged view, and creates what this layer lacks of it. Returns its path without links.
+    fn create_parents(&mut self, path: &Path) -> Result<Rc<Path>> {
         if let Some((_, dir)) = self.previous.as_ref().filter(|(previous, _)| previous == path) {
             return Ok(Rc::clone(dir));
         }
-        let mut dir = self.view.resolve_dir(path)?;
-        if dir.layers.first() != Some(&self.top) {
-            let resolved = std::mem::replace(&mut dir, self.view.root()).path;
-            for name in &resolved {
-                let Node::Dir(mut child) = self.view.lookup(&dir, name)? else {
-                    return Err(Errno::NOTDIR.into());
-                };
-                if child.layers.first() != Some(&self.top) {
-                    let below = child.layers.first().map(|layer| self.view.host_path(*layer, &child.path));
-                    let below = below.map(|path| path.symlink_metadata()).transpose()?;
-                    self.quota.charge_entry()?;
-                    self.create_dir(&dir.path, name, &Attributes::inherit(below))?;
-                    child.layers.insert(0, self.top);
-                }
-                dir = child;
-            }
-        }
-        let dir = Rc::new(dir);
+        // A folder of this layer hides whatever the layers below have in its place.
+        let is_own = path.components().count() <= MAX_DEPTH && self.enter(path).is_ok();
+        let dir: Rc<Path> = if is_own { path.into() } else { self.copy_up(path)?.into() };
         self.previous = Some((path.to_owned(), Rc::clone(&dir)));
         Ok(dir)
+    }
+
+    /// Creates the folders that an entry implies. A link below stays a link, and a folder below keeps its owner and mode.
+    fn copy_up(&mut self, path: &Path) -> Result<PathBuf> {
+        let view = self.view()?;
+        let (resolved, mut dir) = (view.resolve_dir(path)?, view.root());
+        if resolved.layers.first() == Some(&view.top()) {
+            return Ok(resolved.path);
+        }
+        for name in &resolved.path {
+            let Node::Dir(mut child) = view.lookup(&dir, name)? else { return Err(Errno::NOTDIR.into()) };
+            if child.layers.first() != Some(&view.top()) {
+                let below = child.layers.first().map(|layer| view.host_path(*layer, &child.path));
+                let below = below.map(|path| path.symlink_metadata()).transpose()?;
+                self.quota.charge_entry()?;
+                self.create_dir(&dir.path, name, &Attributes::inherit(below))?;
+                child.layers.insert(0, view.top());
+            }
+            dir = child;
+        }
+        Ok(dir.path)
     }
 
     fn create_dir(&mut self, parent: &Path, name: &OsStr, attributes: &Attributes) -> Result<()> {
@@ -190,12 +227,10 @@ impl<'a> Tree<'a> {
     /// Makes room for an entry that is no folder, and returns its parent.
     fn vacate(&mut self, parent: &Path, name: &OsStr) -> Result<Rc<OwnedFd>> {
         let dir = self.create_parents(parent)?;
-        let fd = self.enter(&dir.path)?;
+        let fd = self.enter(&dir)?;
         match file_type(&fd, name)? {
             None => {}
-            Some(FileType::Directory) => {
-                std::fs::remove_dir_all(self.view.host_path(self.top, &dir.path.join(name)))?
-            }
+            Some(FileType::Directory) => std::fs::remove_dir_all(self.target.join(&dir).join(name))?,
             Some(_) => fs::unlinkat(&fd, name, AtFlags::empty())?,
         }
         Ok(fd)
@@ -203,7 +238,13 @@ impl<'a> Tree<'a> {
 
     fn create_file(&mut self, parent: &Path, name: &OsStr) -> Result<File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Ok(fs::openat(self.vacate(parent, name)?, name, flags, Mode::RUSR)?.into())
+        let dir = self.create_parents(parent)?;
+        // The name is nearly always free, and looking first would cost a system call for each file.
+        let created = match fs::openat(self.enter(&dir)?, name, flags, Mode::RUSR) {
+            Err(Errno::EXIST) => fs::openat(self.vacate(parent, name)?, name, flags, Mode::RUSR),
+            other => other,
+        };
+        Ok(created?.into())
     }
 
     fn create_special(
@@ -227,14 +268,15 @@ impl<'a> Tree<'a> {
     /// Hides `name` of the layers below. What this layer itself has of that name stays.
     fn whiteout(&mut self, parent: &Path, name: &OsStr) -> Result<()> {
         // Overlayfs lists a whiteout that hides nothing as a broken file.
-        if !self.view.lookup(&self.view.resolve_dir(parent)?, name)?.exists() {
+        let view = self.view()?;
+        if !view.lookup(&view.resolve_dir(parent)?, name)?.exists() {
             return Ok(());
         }
         let dir = self.create_parents(parent)?;
-        let fd = self.enter(&dir.path)?;
+        let fd = self.enter(&dir)?;
         match file_type(&fd, name)? {
             None => Ok(fs::mknodat(&fd, name, FileType::CharacterDevice, Mode::empty(), 0)?),
-            Some(FileType::Directory) => self.set_opaque(&dir.path.join(name)),
+            Some(FileType::Directory) => self.set_opaque(&dir.join(name)),
             Some(_) => Ok(()),
         }
     }
@@ -252,13 +294,16 @@ impl<'a> Tree<'a> {
         let (Some(target_parent), Some(target_name)) = (target.parent(), target.file_name()) else {
             return Err(not_found());
         };
-        let target_dir = self.view.resolve_dir(target_parent)?;
-        let Node::Leaf { layer, path, metadata } = self.view.lookup(&target_dir, target_name)? else {
+        let is_own =
+            self.open(target_parent).is_ok_and(|dir| matches!(file_type(&dir, target_name), Ok(Some(_))));
+        let view = if is_own { Rc::new(Rootfs::new(vec![self.target.to_owned()])) } else { self.view()? };
+        let target_dir = view.resolve_dir(target_parent)?;
+        let Node::Leaf { layer, path, metadata } = view.lookup(&target_dir, target_name)? else {
             return Err(not_found());
         };
-        if path == self.create_parents(parent)?.path.join(name) {
+        if path == self.create_parents(parent)?.join(name) {
             Ok(())
-        } else if layer == self.top {
+        } else if layer == view.top() {
             let from = self.open(&target_dir.path)?;
             let dir = self.vacate(parent, name)?;
             fs::linkat(from, target_name, &dir, name, AtFlags::empty())?;
@@ -274,7 +319,7 @@ impl<'a> Tree<'a> {
         } else if metadata.is_file() {
             // A link would change the inode of a layer that other images share.
             let mut file = self.create_file(parent, name)?;
-            copy(&mut File::open(self.view.host_path(layer, &path))?, &mut file, self.quota, buffer)?;
+            copy(&mut File::open(view.host_path(layer, &path))?, &mut file, self.quota, buffer)?;
             set_attributes(&file, attributes)
         } else {
             Err(not_found())

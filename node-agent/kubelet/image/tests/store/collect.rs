@@ -13,7 +13,7 @@ use crate::registry::Registry;
 /// k3s#10209.
 #[tokio::test]
 async fn a_full_disk_costs_only_pulled_images_that_nobody_uses() {
-    let node = Node::with("size=16m", Limits::default());
+    let node = Node::with("size=32m", Limits::default());
     let registry = Registry::start();
     node.use_mirrors(&[&registry.url]);
     let image =
@@ -26,7 +26,7 @@ async fn a_full_disk_costs_only_pulled_images_that_nobody_uses() {
     let policy = GcPolicy { min_age: Duration::ZERO, ..GcPolicy::default() };
     assert_eq!(node.store.collect_garbage(policy).unwrap().images, [], "there is room");
 
-    let filled = io::copy(&mut io::repeat(1).take(16 << 20), &mut File::create(node.path("logs")).unwrap());
+    let filled = io::copy(&mut io::repeat(1).take(32 << 20), &mut File::create(node.path("logs")).unwrap());
     assert_eq!(filled.unwrap_err().kind(), io::ErrorKind::StorageFull);
     // As after a restart of the agent.
     let store = Store::open(node.store.dir(), Limits::default()).unwrap();
@@ -34,7 +34,7 @@ async fn a_full_disk_costs_only_pulled_images_that_nobody_uses() {
     let collected = store.collect_garbage(policy).unwrap();
 
     assert_eq!(collected.images.iter().map(|image| &image.names[0]).collect::<Vec<_>>(), ["r.test/unused:1"]);
-    assert!(collected.bytes >= 3 << 20 && node.used_bytes() <= 13 << 20);
+    assert!(collected.bytes >= 6 << 20 && node.used_bytes() <= 26 << 20, "the layer and its blob");
     assert!(content(&used) == noise(2, 3 << 20));
     drop(used);
     assert_eq!(store.collect_garbage(GcPolicy::ALL_UNUSED).unwrap().images.len(), 1);

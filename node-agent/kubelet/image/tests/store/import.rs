@@ -8,7 +8,8 @@ use litek8s_image::{Digest, GcPolicy, ImageConfig, ImportOptions, Limits, Store,
 use serde_json::json;
 
 use crate::archives::*;
-use crate::node::{Node, content, memory_file, run};
+use crate::node::{Node, content, memory_file};
+use crate::power::Disk;
 
 #[test]
 fn both_formats_are_read_plain_or_compressed_from_a_file_or_a_pipe() {
@@ -155,27 +156,15 @@ fn imports_and_collections_may_run_at_the_same_time() {
     assert_eq!(node.counts(), [8, 4, 5, 0]);
 }
 
-/// containerd#9115. A copy of a mounted disk holds what a power cut would leave: only what has reached the device.
+/// containerd#9115.
 #[test]
 fn an_image_is_whole_after_a_power_cut() {
-    let node = Node::new();
-    let [disk, copy, before, after] =
-        ["disk", "copy", "before", "after"].map(|it| node.path(it).display().to_string());
-    File::create(&disk).unwrap().set_len(32 << 20).unwrap();
-    run("mkfs.ext4", &["-q", &disk]);
-    let mount = |disk: &str, at: &str| {
-        fs::create_dir(at).unwrap();
-        run("mount", &["-o", "loop", disk, at]);
-        Store::open(at.as_ref(), Limits::default()).unwrap()
-    };
+    let mut node = Node::new();
+    let mut disk = Disk::attach(&mut node);
     let layer = (0..20).fold(tar(), |layer, index| layer.file(&format!("dir/{index}"), noise(index, 8000)));
-    let archive = memory_file(&Parts::new([layer], plain).oci_archive("app:1"));
-    mount(&disk, &before).import(archive, &ImportOptions::default(), &mut |_| {}).unwrap();
-
-    fs::copy(&disk, &copy).unwrap();
-
-    let image =
-        mount(&copy, &after).get(&"app:1".parse().unwrap()).expect("an import that has returned is on disk");
+    node.import(&Parts::new([layer], plain).oci_archive("app:1")).unwrap();
+    disk.cut_power(&mut node);
+    let image = node.get("app:1").expect("an import that has returned is on disk");
     for index in 0..20 {
         assert!(
             image.read_file(format!("dir/{index}")).unwrap().unwrap() == noise(index, 8000),

@@ -12,5 +12,7 @@ mod distribution;
 mod formats;
 mod fuzz;
 mod import;
+mod pipeline;
+mod power;
 mod pull;
 mod unpack;

@@ -12,12 +12,12 @@ use crate::archives::*;
 use crate::node::{Node, content, credential, eventually};
 use crate::registry::{Registry, Reply, Request};
 
-const APP: &str = "r.test/app:1";
+pub(crate) const APP: &str = "r.test/app:1";
 /// `user:secret`.
 const BASIC: &str = "Basic dXNlcjpzZWNyZXQ=";
 
 /// A node whose mirror has `image` as [`APP`].
-fn serving(image: &Parts) -> (Node, Registry) {
+pub(crate) fn serving(image: &Parts) -> (Node, Registry) {
     let (node, registry) = (Node::new(), Registry::start());
     node.use_mirrors(&[&registry.url]);
     registry.push("app", image);
@@ -200,6 +200,47 @@ async fn throttling_is_waited_out_unless_it_lasts() {
 }
 
 #[tokio::test]
+async fn a_manifest_or_configuration_is_asked_for_five_times_if_the_connection_breaks() {
+    let (mut node, registry) = serving(&Parts::holding("a"));
+    registry.behave(|_, reply| Reply { cut: Some(1), ..reply });
+    node.pull(APP).await.unwrap_err();
+    assert_eq!(registry.take_requests().len(), 5);
+
+    // Silence is waited out only at the last endpoint.
+    node.options.stall_timeout = Duration::from_millis(300);
+    node.use_mirrors(&[&format!("{}/first/v2", registry.url), &registry.url]);
+    registry.behave(|_, reply| reply.stall_after(1));
+    node.pull(APP).await.unwrap_err();
+    eventually("the registry has seen the requests", || registry.stalled() == 0).await;
+    assert!(registry.take_requests().iter().filter(|it| it.target.starts_with("/first")).count() <= 1);
+
+    let count = AtomicUsize::new(0);
+    registry.behave(move |_, reply| match count.fetch_add(1, Ordering::SeqCst) {
+        0 => reply.stall_after(1),
+        1 | 3 => Reply { cut: Some(1), ..reply },
+        _ => reply,
+    });
+    node.use_mirrors(&[&registry.url]);
+    assert_eq!(content(&node.pull(APP).await.unwrap()), b"a");
+}
+
+#[tokio::test]
+async fn a_refusal_without_a_reason_is_not_blamed_on_the_pull_secret() {
+    let (node, registry) = serving(&Parts::holding("a"));
+    for (body, expected) in [
+        ("<html>Access denied</html>", "127.0.0.1 gave no reason; a proxy"),
+        (
+            r#"{"errors": [{"message": "denied"}]}"#,
+            "(denied): check the image's name, the rights of its pull secret",
+        ),
+    ] {
+        registry.behave(move |_, _| Reply { status: 403, ..Reply::ok(body) });
+        let error = node.pull(APP).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_broken_download_is_resumed_with_or_without_ranges() {
     let (node, registry) = serving(&Parts::holding(""));
     for (seed, knows_ranges) in [(1, true), (2, false)] {
@@ -258,7 +299,7 @@ async fn a_pull_that_crawls_delays_no_other_and_ends_with_its_last_pod() {
     let mut second = Box::pin(node.store.pull(&reference, &[], &node.options, &report));
     let (total_bytes, first_bytes) = (slow.blobs.concat().len() as u64, slow.blobs[0].len() as u64);
     let is_stuck = || {
-        let now = *progress.lock().unwrap();
+        let now = progress.lock().unwrap().clone();
         now.layers == 1
             && registry.stalled() == 3
             && now.total_bytes - now.bytes == total_bytes - first_bytes - 1_200_000
@@ -281,12 +322,13 @@ async fn a_pull_that_crawls_delays_no_other_and_ends_with_its_last_pod() {
 
     drop(first);
     node.store.collect_garbage(GcPolicy::ALL_UNUSED).unwrap();
-    assert_eq!(node.counts(), [0, 0, 1, 0], "a running pull keeps its layers");
+    assert_eq!(node.counts()[..3], [0, 0, 1], "a running pull keeps its layers");
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(registry.stalled(), 3, "the second pod still wants the image");
     drop(second);
     eventually("the downloads end", || registry.stalled() == 0).await;
-    eventually("their space is freed", || node.used_bytes() < 800_000).await;
+    // The first layer stays, with its blob.
+    eventually("their space is freed", || node.used_bytes() < 1_400_000).await;
 
     registry.behave(|_, reply| reply);
     node.pull(APP).await.unwrap();
