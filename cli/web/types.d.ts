@@ -158,6 +158,7 @@ interface Pod {
   address: string | null;
   health: "ready" | "waiting" | "failing" | "finished";
   status: string;
+  pull: string | null;
   restarts: number;
   created: number | null;
   containers: { name: string; image: string }[];

@@ -11,7 +11,7 @@ mod waiting;
 
 use std::collections::BTreeMap;
 
-use crate::inspect::objects::{controller, is_pod_ready, node_condition, title};
+use crate::inspect::objects::{controller, is_pod_ready, node_condition, pull_progress, title};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::events::Warnings;
@@ -19,6 +19,9 @@ use crate::nodes::{disk_failure, of_condition};
 use crate::report::Problem;
 use crate::report::log::Log;
 use crate::{Area, Report, Severity, Snapshot, stranded};
+
+/// The summary shows the progress of this many pods, and counts the others.
+const MAX_PULLS_SHOWN: usize = 2;
 
 pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let nodes = report.need(&cluster.nodes, Area::Runtime, "the nodes' runtimes");
@@ -44,6 +47,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     let ready =
         active.iter().filter(|pod| is_pod_ready(pod) && cluster.states.failed_host(pod).is_none()).count();
     report.summarize(Area::Runtime, format!("{ready} of {} pods ready", active.len()));
+    summarize_pulls(cluster, &active, report);
     report.need(&cluster.volumes, Area::Runtime, "the pods' volumes");
     report.need(&cluster.warnings, Area::Runtime, "the Events");
     let (warnings, inspections) = (Warnings::of(cluster), report.inspections.clone());
@@ -66,10 +70,24 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
             let is_replica = first.as_ref().is_some_and(|first| *first != finding.object);
             let log = log.map(|log| Log { is_replica, ..log });
             report.add_problem(Problem { finding: finding.following(failed_disk).following(first), log });
+        } else {
+            report.chain_only.extend(waiting::pulling(pod));
         }
     }
     pods.iter().filter_map(pods::failed_for_good).for_each(|problem| report.add_problem(problem));
     report.chain_only.extend(pods.iter().filter_map(|pod| pods::failed_under_controller(cluster, pod)));
+}
+
+/// A pull is no fault until it has taken very long, but whoever waits for it wants to know how far it is.
+fn summarize_pulls(cluster: &Snapshot, active: &[&Pod], report: &mut Report) {
+    let current = active.iter().filter(|pod| cluster.states.failed_host(pod).is_none());
+    let pulls = Vec::from_iter(current.filter_map(|pod| Some((title(*pod), pull_progress(pod)?))));
+    for (pod, progress) in pulls.iter().take(MAX_PULLS_SHOWN) {
+        report.summarize(Area::Runtime, format!("{pod}: {progress}"));
+    }
+    if let more @ 1.. = pulls.len().saturating_sub(MAX_PULLS_SHOWN) {
+        report.summarize(Area::Runtime, format!("{more} more pulling an image"));
+    }
 }
 
 #[cfg(test)]
@@ -108,13 +126,24 @@ mod tests {
             pod("image", "59", waiting("ImagePullBackOff")),
             pod("large", "59", condition("PodScheduled", "False")),
             ending,
+            pod("pulls", "59", json!({"message": "Pulling image \"i\": 5%"})),
+            pod("crawls", "00", json!({"message": "Pulling image \"i\": 7%"})),
         ]));
         let expected = [
             "warning Pod n/slow: PodNotReady",
             "warning Pod n/image: ImagePullBackOff",
             "warning Pod n/large: Unschedulable",
             "warning Pod n/ending: StuckTerminating",
+            "warning Pod n/crawls: PullingImage",
         ];
+        let mut report = Report::default();
+        check(&cluster, &mut report);
+        assert!(
+            report.areas[0].summary.contains("Pod n/pulls: Pulling image \"i\": 5%"),
+            "{:?}",
+            report.areas
+        );
+        assert_eq!(Vec::from_iter(report.chain_only.iter().map(|found| &*found.object)), ["Pod n/pulls"]);
         assert_eq!(found(|report| check(&cluster, report)), expected);
     }
 }

@@ -145,8 +145,15 @@ async fn nodes_get_images_from_the_machines_registries_and_from_pipes() -> Resul
     run_pod(&cluster, "mirrored", "node-2", "localhost:5000/app:1", None)?;
     cluster.pod("mirrored").await_ready()?;
     cluster.pod("private").await_event("Pulling", "1.0 MiB of 2.0 MiB, 0 of 1 layers unpacked")?;
+    let progress = format!("Pulling image {image:?}: 50%, 1.0 MiB of 2.0 MiB, 0 of 1 layers unpacked");
+    eventually("the progress in the pod's status", || {
+        let message = cluster.pod("private").get("{.status.message}")?;
+        ensure!(message.replace("49%", "50%") == progress, "{message}");
+        Ok(())
+    })?;
     drop(gate);
     cluster.pod("private").await_ready()?;
+    cluster.pod("private").await_value("{.status.message}", "")?;
 
     archives_are_loaded_from_pipes(&cluster, layout)?;
     ensure!(HostNetwork::read()? == host);

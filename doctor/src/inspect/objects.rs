@@ -100,6 +100,11 @@ pub fn container_problem(status: &ContainerStatus) -> Option<&str> {
     failed.map(|ended| ended.reason.as_deref().unwrap_or("Error")).or(waiting)
 }
 
+/// How far the node is with a long pull for the pod: `Pulling image "NAME": 45%, …`.
+pub fn pull_progress(pod: &Pod) -> Option<&str> {
+    pod.status.as_ref()?.message.as_deref().filter(|message| message.starts_with("Pulling image "))
+}
+
 /// A pod's state in one word: what keeps it from running, or else its phase.
 pub fn pod_state(pod: &Pod) -> &str {
     if pod.metadata.deletion_timestamp.is_some() {

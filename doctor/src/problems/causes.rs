@@ -113,7 +113,7 @@ impl<'a> Causes<'a> {
         let is_recent = |time: Timestamp| self.cluster.now.duration_since(time) < START_TIME;
         match finding.reason.as_str() {
             // After a reboot, the pod is old and its containers are new.
-            "PodNotReady" => {
+            "PodNotReady" | "PullingImage" => {
                 let unready = container_statuses(pod).filter(|container| !container.ready);
                 let first_start = unready
                     .filter_map(|one| Some(one.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0))

@@ -5,10 +5,11 @@
 //! - `NotScheduled`: The pod waits for a scheduler, a scheduling gate or its node.
 //! - `FailedMount`, `FailedAttachVolume`: A volume of the pod cannot be mounted or attached.
 //! - `FailedCreatePodSandBox`: The pod's sandbox or network cannot be set up.
+//! - `PullingImage`: The pod's node is still pulling an image. The message says how far it is.
 //! - `PodNotReady`: The pod runs, but does not become ready.
 
 use crate::inspect::Quotation;
-use crate::inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition};
+use crate::inspect::objects::{container_statuses, containers, is_pod_ready, pod_condition, pull_progress};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
@@ -69,7 +70,8 @@ pub(super) fn not_ready(
     if warned.is_some() || now.duration_since(since) <= GRACE {
         return warned;
     }
-    probe("Startup probe").or_else(|| running_init_container(pod)).or_else(|| {
+    let pull = || pulling(pod).map(Problem::from);
+    probe("Startup probe").or_else(pull).or_else(|| running_init_container(pod)).or_else(|| {
         let warning = warnings.newest_since(&pod.metadata, &[""], Some(since));
         let warning = warning.map(|(reason, words)| (reason, Quotation::of_pod(reason, words)));
         let (words, output) = match warning {
@@ -82,6 +84,12 @@ pub(super) fn not_ready(
         let finding = finding(pod, "PodNotReady", message, setup_fix(pod, "")).following(claims::of(pod));
         Some(Problem { finding: with_error(with_words(finding, words), output), log })
     })
+}
+
+/// The finding about a pod whose image is still on its way.
+pub(super) fn pulling(pod: &Pod) -> Option<Finding> {
+    let cure = "wait; if the figures do not grow, check the node's connection to the registry";
+    Some(finding(pod, "PullingImage", pull_progress(pod)?, cure))
 }
 
 fn unscheduled(pod: &Pod) -> Option<Finding> {

@@ -5,6 +5,7 @@ mod command;
 mod ensure;
 mod folder;
 mod inotify;
+mod progress;
 mod volumes;
 
 use std::cmp::Reverse;
@@ -29,6 +30,8 @@ pub(crate) use volumes::note_volume_images;
 /// Where `registries.yaml` is looked for, in this order.
 const REGISTRY_FILES: [&str; 2] = ["/etc/litek8s/registries.yaml", "/etc/rancher/k3s/registries.yaml"];
 const GC_INTERVAL: Duration = Duration::from_secs(60);
+/// A pulled image is flushed to the disk this long after its pull, so that the flush does not slow its pod's start.
+const SYNC_DELAY: Duration = Duration::from_secs(5);
 /// The kubelet's limits for `Node.status.images`.
 const MAX_STATUS_IMAGES: usize = 50;
 const MAX_STATUS_NAMES: usize = 5;
@@ -81,7 +84,7 @@ impl Images {
     }
 
     /// One attempt to get an image for `pod` as its pull policy says, with upstream's events. `field_path` is that of the
-    /// container, such as `spec.containers{web}`. Dropping the future ends the pull.
+    /// container, such as `spec.containers{web}`. `show` gets the progress of a long pull. Dropping the future ends the pull.
     pub async fn ensure(
         &self,
         pod: &Pod,
@@ -89,13 +92,16 @@ impl Images {
         pull_policy: Option<&str>,
         secrets: Vec<Arc<Secret>>,
         field_path: &str,
+        show: &(dyn Fn(String) + Sync),
     ) -> Result<Image, ImageError> {
         let field_path = Some(field_path.to_owned()).filter(|path| !path.is_empty());
         let object = ObjectReference { field_path, ..pod.object_ref(&()) };
         let record = |event_type, reason: &str, message: String| {
             self.client.recorder().record(object.clone(), event_type, reason, message);
         };
-        Request { image, pull_policy, secrets: &secrets, record: &record }.run(&self.store, &self.args).await
+        Request { image, pull_policy, secrets: &secrets, record: &record, show }
+            .run(&self.store, &self.args)
+            .await
     }
 
     /// Gets an image for a pod that runs on another node. One that is present is not pulled again, and nothing is recorded.
@@ -106,7 +112,9 @@ impl Images {
         secrets: &[Arc<Secret>],
     ) -> Result<Image, ImageError> {
         let pull_policy = pull_policy.filter(|policy| *policy == "Never");
-        Request { image, pull_policy, secrets, record: &|_, _, _| () }.run(&self.store, &self.args).await
+        Request { image, pull_policy, secrets, record: &|_, _, _| (), show: &drop }
+            .run(&self.store, &self.args)
+            .await
     }
 
     pub(crate) fn with_gc_policy(self, gc_policy: GcPolicy) -> Self {
@@ -138,7 +146,7 @@ impl Images {
         self.collect(GcPolicy::ALL_UNUSED).await
     }
 
-    /// Keeps the Node's list of images current, collects garbage and imports from the folder, until `shutdown`.
+    /// Keeps the Node's list of images current, collects garbage, imports from the folder and flushes new images, until `shutdown`.
     ///
     /// The caller must hold the [`Image`] of every container by now: all others count as unused.
     pub async fn run(&self, shutdown: CancellationToken) {
@@ -155,15 +163,22 @@ impl Images {
         };
         let report = self.on_change(|| self.report());
         let import = self.on_change(|| folder.import_new(&shutdown));
+        let sync = self.on_change(|| async {
+            tokio::time::sleep(SYNC_DELAY).await;
+            self.sync().await;
+        });
         let collect = async {
             loop {
                 tokio::time::sleep(GC_INTERVAL).await;
                 self.collect(self.gc_policy).await;
+                // A flush may have failed, and the layers of an unfinished pull change no name.
+                self.sync().await;
                 // An import that found the disk full may fit now.
                 folder.import_new(&shutdown).await;
             }
         };
-        shutdown.run_until_cancelled(futures::future::join4(signal, report, import, collect)).await;
+        shutdown.run_until_cancelled(futures::future::join5(signal, report, import, sync, collect)).await;
+        self.sync().await;
     }
 
     /// Does `work` now, and again after each change.
@@ -185,6 +200,13 @@ impl Images {
             Err(error) => {
                 tracing::warn!(%error, "failed to list images; the Node's status keeps the last list")
             }
+        }
+    }
+
+    async fn sync(&self) {
+        let sync = |store: &Store| if store.needs_sync()? { store.sync() } else { Ok(()) };
+        if let Err(error) = blocking(&self.store, sync).await {
+            tracing::warn!(%error, "failed to flush new images to the disk; after a reboot they may be pulled again");
         }
     }
 

@@ -7,6 +7,7 @@ mod actions;
 mod earlier_pods;
 mod observe;
 mod operations;
+mod pull_progress;
 mod resume;
 mod status_patch;
 mod status_writer;

@@ -101,6 +101,7 @@ function row(workload, selected, podsKnown, usage) {
   const dot = (/** @type {Pod} */ pod) =>
     h("span.dot", { class: TONES[pod.health], title: `${pod.name}: ${pod.status}` });
   const failing = pods.find((pod) => pod.health === "failing");
+  const pull = pods.find((pod) => pod.pull)?.pull;
   const ready = pods.filter((pod) => pod.health === "ready").length;
   const wanted = workload.desired ?? pods.filter((pod) => pod.health !== "finished").length;
   const link = {
@@ -126,6 +127,7 @@ function row(workload, selected, podsKnown, usage) {
         pods.slice(0, MAX_DOTS).map(dot),
         pods.length > MAX_DOTS && `+${pods.length - MAX_DOTS}`,
         failing && h("span.problem", {}, failing.status),
+        !failing && pull && h("span.muted", { title: pull }, `pulling ${/\d+%/.exec(pull)?.[0] ?? ""}`),
       ),
     ),
     h("td", {}, podsKnown && pods.reduce((sum, pod) => sum + pod.restarts, 0)),
@@ -159,6 +161,7 @@ function panel({ kind, namespace, name, schedule, desired, pods }, usage) {
     facts([
       ["Schedule", schedule],
       ["Images", [...new Set(pod?.containers.map(({ image }) => image))].join("\n")],
+      ["Progress", (pod?.pull ? pod : pods.find((one) => one.pull))?.pull],
     ]),
     block(
       "Pods",

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
-use litek8s_doctor::inspect::objects::{container_statuses, containers, controller, is_pod_ready, pod_state};
+use litek8s_doctor::inspect::objects::{
+    container_statuses, containers, controller, is_pod_ready, pod_state, pull_progress,
+};
 use litek8s_doctor::inspect::{NodeState, NodeStates, Snapshot, stand_in_for};
 use serde::Serialize;
 
@@ -52,6 +54,8 @@ struct PodView {
     health: Health,
     /// In the words of `kubectl get pods`, unless its node has failed.
     status: String,
+    /// How far the pull of its image is, while that takes long.
+    pull: Option<String>,
     restarts: i32,
     /// In Unix seconds.
     created: Option<i64>,
@@ -177,6 +181,7 @@ fn view(pod: &Pod, states: &NodeStates) -> PodView {
         address: pod.status.as_ref().and_then(|status| status.pod_ip.clone()),
         health,
         status,
+        pull: pull_progress(pod).filter(|_| states.failed_host(pod).is_none()).map(str::to_owned),
         restarts: container_statuses(pod).map(|status| status.restart_count).fold(0, i32::saturating_add),
         created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()),
         crashes: container_statuses(pod).filter_map(crash).collect(),

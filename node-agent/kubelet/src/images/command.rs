@@ -134,7 +134,7 @@ fn import(store: &Store, path: &Path, options: &ImportOptions) -> anyhow::Result
     let (is_watched, mut drawn) = (io::stderr().is_terminal(), Instant::now());
     let imported = store.import(archive, options, &mut |progress| {
         if is_watched && (progress.total_layers > 0 || drawn.elapsed() >= REDRAW_INTERVAL) {
-            eprint!("\r{}: {}\x1b[K", path.display(), describe_progress(progress));
+            eprint!("\r{}: {}\x1b[K", path.display(), describe_progress(&progress));
             drawn = Instant::now();
         }
     });
@@ -222,8 +222,8 @@ fn json(images: &[ImageSummary]) -> impl Serialize {
     items.collect::<Vec<_>>()
 }
 
-pub(super) fn describe_progress(progress: Progress) -> String {
-    let Progress { bytes, total_bytes, layers, total_layers } = progress;
+pub(super) fn describe_progress(progress: &Progress) -> String {
+    let Progress { bytes, total_bytes, layers, total_layers, .. } = *progress;
     let transfer = match total_bytes {
         0 => (bytes > 0).then(|| describe_size(bytes)),
         _ => Some(format!("{} of {}", describe_size(bytes), describe_size(total_bytes))),

@@ -1,17 +1,15 @@
 //! Gets one image for one pod as its pull policy says. Reasons and the wording of events are upstream's.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Secret;
 use litek8s_client::EventType;
 use litek8s_image::{Credential, Image, Progress, Reference, Store};
 
-use super::command::describe_progress;
+use super::progress::Reporter;
 use super::{ImageArgs, blocking};
 
-/// The first and the longest time between two progress events. It doubles, since a pod's events are rate-limited.
-const PROGRESS_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 /// The keys of Secrets of the types `kubernetes.io/dockerconfigjson` and `kubernetes.io/dockercfg`.
 const SECRET_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
@@ -32,6 +30,8 @@ pub(super) struct Request<'a> {
     pub(super) secrets: &'a [Arc<Secret>],
     /// Records an event with a reason and a message.
     pub(super) record: &'a (dyn Fn(EventType, &str, String) + Sync),
+    /// Shows in the pod's status how far a long pull is.
+    pub(super) show: &'a (dyn Fn(String) + Sync),
 }
 
 impl Request<'_> {
@@ -78,13 +78,8 @@ impl Request<'_> {
     ) -> Result<Image, ImageError> {
         let (image, start) = (self.image, Instant::now());
         (self.record)(EventType::Normal, "Pulling", format!("Pulling image {image:?}"));
-        let schedule = Mutex::new(ProgressSchedule::default());
-        let report = |progress: Progress| {
-            if schedule.lock().unwrap_or_else(PoisonError::into_inner).is_due(start.elapsed()) {
-                let progress = describe_progress(progress);
-                (self.record)(EventType::Normal, "Pulling", format!("Pulling image {image:?}: {progress}"));
-            }
-        };
+        let reporter = Reporter::new(image, self.show, self.record);
+        let report = |progress: Progress| reporter.report(&progress, start.elapsed());
         // Boxed, so that a pod whose image is there does not carry the state of a pull.
         match Box::pin(store.pull(reference, credentials, &args.registry_options(), &report)).await {
             Ok(pulled) => {
@@ -136,34 +131,5 @@ impl Request<'_> {
             }
         }
         credentials
-    }
-}
-
-/// When a pull's progress is worth an event.
-#[derive(Default)]
-struct ProgressSchedule {
-    /// The time from the pull's start to its latest event.
-    last: Duration,
-}
-
-impl ProgressSchedule {
-    fn is_due(&mut self, elapsed: Duration) -> bool {
-        let is_due = elapsed >= self.last + self.last.clamp(PROGRESS_INTERVAL.0, PROGRESS_INTERVAL.1);
-        if is_due {
-            self.last = elapsed;
-        }
-        is_due
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn progress_events_get_rarer_as_a_pull_goes_on() {
-        let mut schedule = ProgressSchedule::default();
-        let due: Vec<_> = (0..1000).filter(|second| schedule.is_due(Duration::from_secs(*second))).collect();
-        assert_eq!(due, [10, 20, 40, 80, 160, 320, 620, 920]);
     }
 }

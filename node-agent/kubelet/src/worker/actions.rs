@@ -65,6 +65,7 @@ impl Worker {
             fence: self.fence.as_ref().map(Fence::gate).unwrap_or_default(),
             removal: self.removal.clone(),
             terminating: self.terminating.clone(),
+            events: self.events.0.clone(),
         };
         match action {
             Action::Record(_) => {}

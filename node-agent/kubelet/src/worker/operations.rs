@@ -11,13 +11,14 @@ use k8s_openapi::jiff::Timestamp;
 use litek8s_image::Image;
 use litek8s_pod_worker::{Event, Exit, Failure, Record};
 use litek8s_runtime::{ContainerConfig, ContainerId, Sandbox, Signal, StartError, User};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::EarlierPods;
 use super::actions::Done;
 use super::earlier_pods::shared_volumes;
+use super::pull_progress::PullProgress;
 use crate::config;
 use crate::devices;
 use crate::eviction::check_not_stopped;
@@ -52,6 +53,7 @@ pub(super) struct Operations {
     pub(super) fence: Gate,
     pub(super) removal: Arc<Mutex<()>>,
     pub(super) terminating: CancellationToken,
+    pub(super) events: mpsc::UnboundedSender<Event>,
 }
 
 impl Operations {
@@ -157,7 +159,9 @@ impl Operations {
         field_path: &str,
     ) -> Result<Image, Failure> {
         let secrets = self.volumes.pull_secrets(&self.pod).await;
-        let image = self.host.images.ensure(&self.pod, image, policy, secrets, field_path).await;
+        let progress = PullProgress::new(&self.events, field_path);
+        let show = |message| progress.show(message);
+        let image = self.host.images.ensure(&self.pod, image, policy, secrets, field_path, &show).await;
         image.map_err(|error| Failure::new(error.reason, error.message))
     }
 

@@ -30,6 +30,8 @@ pub enum Event {
     SandboxLost,
     /// The result of `Action::PullImage`; `image` is the name in the spec.
     ImagePulled { container: String, image: String, result: Result<PulledImage, Failure> },
+    /// How far the pull for the container or volume at `field_path` is. Without a `message`, the pull has ended.
+    PullProgressed { field_path: String, message: Option<String> },
     /// Something that an attempt was missing has arrived, an image or a ConfigMap: it is repeated now.
     Retry,
     /// The result of `Action::Start`: the time of the start. A container that the runtime could not start has
@@ -131,6 +133,10 @@ impl PodState {
                 if let Some(record) = self.containers.get_mut(&container) {
                     record.image_pulled(&image, result, now);
                 }
+            }
+            Event::PullProgressed { field_path, message } => {
+                self.transient.pulls.remove(&field_path);
+                self.transient.pulls.extend(message.map(|message| (field_path, message)));
             }
             Event::Retry => {
                 self.transient.volumes.backoff = Backoff::default();

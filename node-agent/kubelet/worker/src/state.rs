@@ -32,6 +32,8 @@ pub(crate) struct Transient {
     pub(crate) volumes: Operation,
     /// Why a volume's image is missing, and when `ErrImagePull` gives way to `ImagePullBackOff`.
     pub(crate) volume_image: Option<(Failure, Option<Timestamp>)>,
+    /// How far each long pull is, by the field path of its container or volume.
+    pub(crate) pulls: BTreeMap<String, String>,
     pub(crate) sandbox: Operation,
     pub(crate) resize: Operation,
     /// The sandbox as the creation or the resize in flight leaves it.

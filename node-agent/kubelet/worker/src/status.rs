@@ -1,6 +1,6 @@
 //! The part of a pod's status that its node owns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{
@@ -64,7 +64,7 @@ impl PodState {
             resources: self.sandbox.as_ref().map_or(allocated, |sandbox| sandbox.pod_level.as_ref()).cloned(),
             phase: Some(self.phase(pod, &members, context.previous).to_owned()),
             reason: failure.map(|failure| failure.reason.clone()),
-            message: failure.map(|failure| failure.message.clone()),
+            message: failure.map(|failure| failure.message.clone()).or_else(|| self.pull_progress()),
             start_time: Some(api_time(self.start_time)),
             observed_generation: pod.metadata.generation,
             host_ip: context.host_ips.first().map(IpAddr::to_string),
@@ -83,6 +83,12 @@ impl PodState {
         }
         status.conditions = Some(self.conditions(pod, &members, &status, context, now));
         status
+    }
+
+    /// The progress is the pod's message, since `kubectl describe` does not print that of a waiting container.
+    fn pull_progress(&self) -> Option<String> {
+        let messages: BTreeSet<_> = self.transient.pulls.values().map(String::as_str).collect();
+        text(&Vec::from_iter(messages).join("; ")).filter(|_| !self.is_terminating())
     }
 
     /// A terminal phase is reported only when the pod holds nothing any more: a scheduler may reuse its room at once.

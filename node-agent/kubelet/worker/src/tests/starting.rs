@@ -96,6 +96,24 @@ fn a_failing_pull_backs_off_holds_no_other_container_and_ends_with_an_import_or_
 }
 
 #[test]
+fn the_status_shows_each_long_pull_until_it_ends() {
+    let mut node = Node::new(json!({"containers": [plain("a"), plain("b")]}));
+    for (field_path, message, expected) in [
+        ("a", Some("a 1%"), Some("a 1%")),
+        ("b", Some("b 5%"), Some("a 1%; b 5%")),
+        ("a", Some("a 9%"), Some("a 9%; b 5%")),
+        ("b", None, Some("a 9%")),
+        ("a", None, None),
+    ] {
+        node.handle(Event::PullProgressed {
+            field_path: field_path.into(),
+            message: message.map(Into::into),
+        });
+        assert_eq!((node.status.reason.as_deref(), node.status.message.as_deref()), (None, expected));
+    }
+}
+
+#[test]
 fn the_image_of_a_volume_has_the_reasons_and_the_back_off_of_a_pull() {
     let mut node = Node::new(json!({"containers": [plain("app")]}));
     node.failing.insert("pull volume".into());
