@@ -62,7 +62,7 @@ ARROWS = {
     "proxy": "client crds daemon kernel nft plan podspec protocol",
     "raft": "reconcile store",
     "reconcile": "",
-    "restic": "protocol volume",
+    "restic": "http protocol volume",
     "runtime": "daemon volume",
     "scheduler": "podspec protocol reconcile",
     "store": "",

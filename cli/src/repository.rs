@@ -5,5 +5,6 @@ pub(crate) mod catalog;
 pub(crate) mod credentials;
 pub(crate) mod damage;
 pub(crate) mod jobs;
+pub(crate) mod reach;
 pub(crate) mod recovery_file;
 pub(crate) mod time;

@@ -13,8 +13,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Limited};
 use litek8s_cluster::backup::temporary;
 use litek8s_cluster::passphrase::Passphrase;
-use litek8s_protocol::backup::{JOBS_PATH, Reason, Status, Task};
-use litek8s_protocol::peer::{GRANT_PATH, Grant, Purpose};
+use litek8s_protocol::backup::{JOBS_PATH, Reason, Repository, Status, Task};
+use litek8s_protocol::peer::{GRANT_PATH, Grant, Ticket};
 use litek8s_workloads::backups::{Cause, Start};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -55,11 +55,14 @@ impl RemoteJob {
 
     pub(super) async fn start(&self, start: &Start) -> Result<Status, Error> {
         let mut job = start.job.clone();
-        if let Some(owner) = job.repository.node.as_ref().filter(|owner| **owner != self.node) {
-            let grant =
-                Grant::new(&self.node, Purpose::AppendRepository { path: job.repository.location.clone() });
-            job.ticket =
-                Some(self.post(owner, &format!("/{GRANT_PATH}"), full(json!(grant).to_string())).await?);
+        job.ticket = match self.ticket(&job.repository, true).await {
+            // The node may reach a remote repository itself. A keeper of 0.4.0 passes on only a directory.
+            Err(_) if !job.repository.is_folder() => None,
+            ticket => ticket?,
+        };
+        if let Some(source) = &mut job.source {
+            // The node reports it if the job needs the source.
+            source.ticket = self.ticket(&source.repository, false).await.ok().flatten();
         }
         let mut content = None;
         if let Task::StoreServer { bytes, data_dir, .. } = &mut job.task {
@@ -90,6 +93,14 @@ impl RemoteJob {
         let line = stream::iter([Ok(Bytes::from(format!("{}\n", json!(job))))]);
         let body = streamed(line.chain(stream::iter(content).flatten()).err_into());
         self.post(&self.node, &format!("{JOBS_PATH}/{}", self.id), body).await
+    }
+
+    /// What lets the job's node use `repository` through the node in charge, if that is another one.
+    async fn ticket(&self, repository: &Repository, may_append: bool) -> Result<Option<Ticket>, Error> {
+        let Some((keeper, grant)) = Grant::to_repository(repository, &self.node, may_append) else {
+            return Ok(None);
+        };
+        self.post(keeper, &format!("/{GRANT_PATH}"), full(json!(grant).to_string())).await.map(Some)
     }
 
     /// This server's data directory, if it is on the job's node and no other server has a copy. A witness has none.

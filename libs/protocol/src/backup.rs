@@ -11,9 +11,11 @@
 
 pub mod copies;
 mod damage;
+mod endpoint;
 mod exclusions;
 mod failure;
 pub mod files;
+mod grant;
 mod job;
 mod paths;
 pub mod repository;
@@ -22,6 +24,7 @@ mod status;
 pub mod timeline;
 
 pub use damage::{Damage, Repair, name_some};
+pub use endpoint::{Endpoint, PROBE_PATH, Probe, Scheme};
 pub use exclusions::Exclusions;
 pub use failure::{Failure, Reason};
 pub use job::{Backup, Claim, Job, Restore, Source, Task};

@@ -41,6 +41,11 @@ pub enum Purpose {
         /// Its folder.
         path: String,
     },
+    /// To open TCP connections to the server of a remote repository, and to nothing else.
+    ReachRepository {
+        /// As restic takes it.
+        location: String,
+    },
     /// To copy a `local-path` volume.
     ReadVolume {
         /// Its [entry](crate::local_path::entry), or its imported directory.

@@ -7,6 +7,7 @@ mod files;
 mod lane;
 pub(crate) mod points;
 mod tasks;
+mod way;
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,6 +29,7 @@ use crate::streams::{ByteStream, Refusal};
 use files::Spool;
 pub(crate) use files::cleanup;
 use lane::Lanes;
+pub(crate) use way::probe;
 
 const MAX_ID: usize = 128;
 const MAX_REQUEST: u64 = 4 << 20;

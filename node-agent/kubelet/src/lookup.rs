@@ -185,6 +185,7 @@ impl PodLookup for Lookup {
             let (request, store) = (transfer::Request::of(uri), self.host()?.local_volumes.clone());
             match uri.path().trim_matches('/') {
                 GRANT_PATH => self.grant(body).await,
+                litek8s_protocol::backup::PROBE_PATH => peers::probe(body).await,
                 PULL_PATH => self.pull(body).await,
                 STOP_PATH => Ok(self.stop_pull(&request.volume).await),
                 CHECK_PATH => request.check(store).await,

@@ -12,11 +12,13 @@
 mod dial;
 mod folder;
 mod link;
+mod local_client;
 mod mutual;
 mod remote;
 mod rest;
 mod serve;
 mod tickets;
+mod tunnel;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -43,6 +45,7 @@ pub(crate) use remote::RemoteRepository;
 pub(crate) use serve::{Backend, serve_requests, upgrade};
 pub(crate) use tickets::Membership;
 use tickets::Tickets;
+pub(crate) use tunnel::connect;
 
 /// The name in a handshake (SNI) that tells an agent from the port's other clients.
 const SERVER_NAME: &str = "peer.litek8s.invalid";

@@ -32,13 +32,16 @@ pub struct Snapshot {
     /// The hash of its content. A node of 0.4.0 leaves it empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tree: String,
+    /// The ID of the snapshot that this one was copied from, if it is a copy.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub original: String,
 }
 
 impl Snapshot {
     /// The snapshot `id`.
     #[must_use]
     pub fn new(id: String, time: Time, tags: Tags) -> Self {
-        Self { id, time, tags, tree: String::new() }
+        Self { id, time, tags, tree: String::new(), original: String::new() }
     }
 
     /// Whether both are the same backup. `restic copy` gives a snapshot another ID. Any node that may add to a repository can

@@ -17,18 +17,6 @@ use crate::diagnosis::Diagnosis;
 use crate::process::{Namespaces, Process};
 use crate::restic::Restic;
 
-const INHERITED: [&str; 10] = [
-    "PATH",
-    "TMPDIR",
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "NO_PROXY",
-    "http_proxy",
-    "https_proxy",
-    "no_proxy",
-];
 const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Fewer bytes are no progress: an idle restic refreshes its lock.
@@ -76,10 +64,11 @@ impl Command<'_> {
     /// Runs it to its end. `on_line` gets the lines of both outputs, and its error kills restic.
     pub fn run(self, on_line: &mut dyn FnMut(&str) -> Result<(), Failure>) -> Result<(), Failure> {
         let Self { restic, may_be_incomplete, on_written, on_transferred, .. } = self;
-        restic.check_cancelled()?;
+        restic.await_server()?;
+        let mut diagnosis = Diagnosis::new(&restic.access);
         let (mut output, input) = pipe(self.is_paced).map_err(not_run)?;
         let mut process = self.spawn(input).map_err(not_run)?;
-        let (mut diagnosis, mut activity) = (Diagnosis::new(&restic.access), Activity::new());
+        let mut activity = Activity::new();
         let (mut buffer, mut line) = (vec![0; READ_SIZE], Vec::new());
         while let Some(bytes) = read(&mut output, &mut buffer).map_err(not_run)? {
             restic.check_cancelled()?;
@@ -133,8 +122,7 @@ impl Command<'_> {
     fn spawn(self, output: OwnedFd) -> io::Result<Process> {
         let Restic { access, cache, upload_limit, .. } = self.restic;
         let mut command = std::process::Command::new("restic");
-        command.env_clear().envs(INHERITED.into_iter().filter_map(|key| Some((key, std::env::var_os(key)?))));
-        command.envs(access.environment.iter().cloned()).args(&access.arguments);
+        access.apply(&mut command);
         if self.arguments.iter().any(|it| it == "--json") {
             command.env("RESTIC_PROGRESS_FPS", "2");
         }

@@ -18,6 +18,9 @@ const ID_DIGITS: usize = 64;
 struct Listed {
     id: String,
     time: Time,
+    tree: String,
+    #[serde(default)]
+    original: String,
     #[serde(default)]
     tags: Vec<String>,
 }
@@ -43,14 +46,20 @@ impl Restic {
         self.run(&["init"])
     }
 
+    /// Writes and removes a shared lock, which shows that the storage accepts files.
+    pub fn try_lock(&self) -> Result<(), Failure> {
+        self.run(&["cat", "config"])
+    }
+
     /// The snapshots of litek8s, the oldest first.
     pub fn snapshots(&self) -> Result<Vec<Snapshot>, Failure> {
         let listed: Vec<Listed> = self
             .find(&["snapshots", "--json", "--no-lock", "--tag", snapshot::OURS], |line| {
                 serde_json::from_str(line).ok()
             })?;
-        let ours =
-            listed.into_iter().filter_map(|it| Some(Snapshot::new(it.id, it.time, Tags::parse(&it.tags)?)));
+        let ours = listed.into_iter().filter_map(|Listed { id, time, tree, original, tags }| {
+            Some(Snapshot { id, time, tree, original, tags: Tags::parse(&tags)? })
+        });
         let mut snapshots: Vec<Snapshot> = ours.collect();
         snapshots.sort_by_key(|snapshot| snapshot.time.0);
         Ok(snapshots)

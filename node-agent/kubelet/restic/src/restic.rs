@@ -7,7 +7,7 @@ use std::time::Duration;
 use litek8s_protocol::backup::{Failure, Reason, Repository};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::Access;
+use crate::access::{Access, Route};
 
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -25,13 +25,13 @@ pub struct Restic {
 impl Restic {
     /// Runs nothing yet.
     pub fn new(repository: Repository) -> Result<Self, Failure> {
-        Self::through(&repository, None)
+        Self::through(&repository, &Route::Direct)
     }
 
-    /// Reaches the repository at `url`, which may hold a password, instead of its location.
-    pub fn through(repository: &Repository, url: Option<&str>) -> Result<Self, Failure> {
+    /// Runs nothing yet, and will take that `route`.
+    pub fn through(repository: &Repository, route: &Route) -> Result<Self, Failure> {
         Ok(Self {
-            access: Arc::new(Access::new(repository, url)?),
+            access: Arc::new(Access::new(repository, route)?),
             cache: None,
             hostname: None,
             idle_timeout: DEFAULT_IDLE_TIMEOUT,
@@ -69,6 +69,12 @@ impl Restic {
     #[must_use]
     pub fn with_upload_limit(self, upload_limit: Option<u64>) -> Self {
         Self { upload_limit, ..self }
+    }
+
+    /// Returns once the repository's server accepts connections, if restic connects to it itself. Every run does this first.
+    pub fn await_server(&self) -> Result<(), Failure> {
+        let result = self.access.await_server(&self.cancel);
+        self.check_cancelled().and(result)
     }
 
     /// Fails once the work is cancelled.

@@ -5,7 +5,7 @@
 //! | `cache/` | restic's cache |
 //! | `damaged/` | copies of the damaged packs that a repair has replaced in a remote repository |
 //! | `scratch/` | the server's snapshot on its way, and the mirrors of volumes outside the node's folders |
-//! | `LANE.locking` | the boot's ID, while the repository may have a lock of that lane |
+//! | `LANE-REPOSITORY.locking` | the boot's ID, while that repository may have a lock of that lane |
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -25,6 +25,8 @@ use crate::volumes::local_path::Store;
 
 const DIRECTORY: &str = "backup";
 const MARKER: &str = "locking";
+/// Replaces an earlier boot's ID. The marker of a former repository stays for ever, and must cost the cache only once.
+const CACHE_DISCARDED: &str = "the cache was discarded";
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const CHUNK: usize = 64 << 10;
 
@@ -45,8 +47,8 @@ pub(super) fn damaged_packs(state_dir: &Path, folder: Option<&Path>) -> PathBuf 
     folder.map_or_else(|| directory(state_dir), Path::to_owned).join("damaged")
 }
 
-pub(super) fn marker(state_dir: &Path, lane: &str) -> PathBuf {
-    directory(state_dir).join(lane).with_extension(MARKER)
+pub(super) fn marker(state_dir: &Path, repository: &str, lane: &str) -> PathBuf {
+    directory(state_dir).join(format!("{lane}-{repository}")).with_extension(MARKER)
 }
 
 pub(super) fn discard(path: &Path) {
@@ -70,9 +72,11 @@ pub(super) async fn remove_leftovers(host: &Host) {
         store.mirrors().iter().chain([&scratch(&state_dir)]).for_each(|path| discard(path));
         // restic does not sync its cache, and 0.14 takes a torn file in it for a damaged repository.
         let found = entries(directory(&state_dir)).unwrap_or_default();
-        let mut markers = found.iter().filter(|path| path.extension().is_some_and(|it| it == MARKER));
-        if markers.any(|path| std::fs::read_to_string(path).ok() != boot_id().ok()) {
+        let markers = found.iter().filter(|path| path.extension().is_some_and(|it| it == MARKER));
+        let harmless = [boot_id().ok(), Some(CACHE_DISCARDED.to_owned())];
+        for marker in markers.filter(|path| !harmless.contains(&std::fs::read_to_string(path).ok())) {
             discard(&cache(&state_dir));
+            std::fs::write(marker, CACHE_DISCARDED).ok();
         }
     });
     drop(removed.await);

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::select_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use litek8s_protocol::backup::{Failure, Job, Outcome, Phase, Progress, Reason, Saved, Task};
+use litek8s_protocol::backup::{self, Failure, Job, Outcome, Phase, Progress, Reason, Saved, Task};
 use litek8s_restic::{KnownFolder, Restic};
 use tokio::runtime;
 use tokio::sync::oneshot;
@@ -18,12 +20,11 @@ use super::claims::Claims;
 use super::disks::share_a_disk;
 use super::files::{self, Spool};
 use super::lane::{Lane, Lanes};
+use super::way::{OPEN_TIMEOUT, Target, Way};
 use crate::host::Host;
-use crate::peer::{self, RemoteRepository};
+use crate::peer;
 use crate::volumes::local_path::restore;
 
-/// How long the first answer of a repository may take.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 const ROOM_INTERVAL: Duration = Duration::from_millis(200);
 
 static KNOWN_FOLDER: LazyLock<KnownFolder> = LazyLock::new(KnownFolder::default);
@@ -35,8 +36,16 @@ struct Work {
     known_id: Option<String>,
     /// The repository, if it is on this node.
     folder: Option<PathBuf>,
+    source: Option<Source>,
     spool: Option<Spool>,
     runtime: runtime::Handle,
+}
+
+/// The repository that a job only reads.
+struct Source {
+    location: String,
+    /// A failure to find the way counts only once the job needs the repository.
+    restic: Result<Restic, Failure>,
 }
 
 pub(super) async fn run(
@@ -46,26 +55,42 @@ pub(super) async fn run(
     job: Job,
     spool: Option<Spool>,
 ) -> Result<Outcome, Failure> {
-    // Before the wait for a lane, during which it keeps the ticket valid.
-    let remote = connect(&host, &job).await?;
-    let restic = Restic::through(&job.repository, remote.as_ref().map(RemoteRepository::url).as_deref())?;
-    let restic = restic.with_cancel(handle.cancel.clone()).with_cache(files::cache(&host.state_dir));
+    // Before the wait for a lane, during which they keep the tickets valid.
+    let target = Target {
+        repository: &job.repository,
+        ticket: job.ticket.as_ref(),
+        known_id: job.known_id.as_deref(),
+    };
+    let way = Way::find(&host, target, &handle.cancel).await?;
+    let (mut source, mut source_way) = (None, None);
+    if let Some(backup::Source { repository, ticket }) = job.source.as_deref() {
+        let target = Target { repository, ticket: ticket.as_ref(), known_id: None };
+        let restic =
+            Way::find(&host, target, &handle.cancel).await.map(|it| source_way.insert(it).restic.clone());
+        source = Some(Source { location: repository.location.clone(), restic });
+    }
     handle.report(Progress::new(Phase::Waiting, 0, 0));
-    let lane = handle.cancel.run_until_cancelled(lanes.enter(&job.task)).await.flatten();
-    restic.check_cancelled()?;
+    let lane = handle.cancel.run_until_cancelled(lanes.enter(&job.repository, &job.task)).await.flatten();
+    way.restic.check_cancelled()?;
     handle.report(Progress::default());
 
-    let folder =
-        (job.repository.is_folder() && remote.is_none()).then(|| PathBuf::from(&job.repository.location));
+    let is_local =
+        job.repository.is_folder() && job.repository.keeper().is_none_or(|it| it == host.client.node_name());
+    let folder = is_local.then(|| PathBuf::from(&job.repository.location));
     // Nothing is uploaded to a folder of this node.
-    let restic = restic.with_upload_limit(job.upload_limit.filter(|_| folder.is_none()));
-    let growing = folder.clone().filter(|_| matches!(job.task, Task::Backup(_) | Task::StoreServer { .. }));
+    let restic = way.restic.clone().with_upload_limit(job.upload_limit.filter(|_| folder.is_none()));
+    let is_copy = matches!(job.task, Task::Copy { .. });
+    let growing =
+        folder.clone().filter(|_| is_copy || matches!(job.task, Task::Backup(_) | Task::StoreServer { .. }));
+    // Only a copy depends on its source throughout.
+    let ways = Vec::from_iter([&way].into_iter().chain(source_way.as_ref().filter(|_| is_copy)));
     let work = Work {
         host,
         handle: handle.clone(),
         task: job.task,
         known_id: job.known_id,
         folder,
+        source,
         spool,
         runtime: runtime::Handle::current(),
     };
@@ -74,37 +99,47 @@ pub(super) async fn run(
         .name("backup".to_owned())
         .spawn(move || drop(done.send(work.run(restic, lane))));
     thread.map_err(|error| Failure::new(Reason::Failed, format!("failed to start a thread: {error}")))?;
+    let watched =
+        select_all(ways.iter().map(|way| way.failed().boxed()).chain([watch_room(growing).boxed()]));
     let (result, cause) = tokio::select! {
         result = &mut result => (result, None),
-        cause = watch(remote.as_ref(), growing) => {
+        (cause, ..) = watched => {
             handle.cancel.cancel();
             (result.await, Some(cause))
         }
     };
-    match (result.unwrap_or_else(|_| Err(Failure::new(Reason::Failed, "the job has crashed"))), cause, remote)
-    {
-        (Err(_), Some(cause), _) => Err(cause),
-        (Err(failure), None, Some(remote)) => Err(remote.failure().await.unwrap_or(failure)),
-        (result, ..) => result,
+    match (result.unwrap_or_else(|_| Err(Failure::new(Reason::Failed, "the job has crashed"))), cause) {
+        (Err(_), Some(cause)) => Err(cause),
+        (Err(mut failure), None) => {
+            for way in ways {
+                failure = way.explain(failure).await;
+            }
+            Err(failure)
+        }
+        (result, _) => result,
     }
 }
 
-pub(super) async fn connect(host: &Host, job: &Job) -> Result<Option<RemoteRepository>, Failure> {
-    let Some(node) = job.repository.node.as_deref().filter(|node| *node != host.client.node_name()) else {
-        return Ok(None);
-    };
-    let no_ticket = || {
-        Failure::new(Reason::Failed, format!("the repository is on {node}, and the job has no ticket for it"))
-    };
-    let remote = RemoteRepository::open(job.ticket.as_ref().ok_or_else(no_ticket)?).await;
-    remote.map(Some).map_err(|error| Failure::new(Reason::Unreachable, format!("{error:#}")))
+impl Source {
+    /// Runs `work` on this repository alone, and names it in a failure.
+    fn read<T>(&self, work: impl FnOnce(&Restic) -> Result<T, Failure>) -> Result<T, Failure> {
+        self.restic
+            .as_ref()
+            .map_err(Failure::clone)
+            .and_then(work)
+            .map_err(|failure| self.blame("read", failure))
+    }
+
+    /// The reasons that describe a repository's state are kept for the job's own repository.
+    fn blame(&self, verb: &str, failure: Failure) -> Failure {
+        let is_state = matches!(failure.reason, Reason::NotFound | Reason::WrongPassword | Reason::Damaged);
+        let reason = if is_state { Reason::Failed } else { failure.reason };
+        Failure::new(reason, format!("failed to {verb} {}: {}", self.location, failure.message))
+    }
 }
 
 /// Returns when the job must end. On its own, restic would fill a local disk to the last block, and pods may share that.
-async fn watch(remote: Option<&RemoteRepository>, growing: Option<PathBuf>) -> Failure {
-    if let Some(remote) = remote {
-        return remote.failed().await;
-    }
+async fn watch_room(growing: Option<PathBuf>) -> Failure {
     let Some(folder) = growing.map(Arc::<Path>::from) else { return pending().await };
     loop {
         let path = folder.clone();
@@ -143,17 +178,47 @@ impl Work {
         self.folder.as_ref().map_or_else(|| restic.id(), |folder| KNOWN_FOLDER.id(&restic, folder))
     }
 
+    /// Returns the repository's ID, after creating it if there is none.
+    fn open_or_create(&self, restic: &Restic) -> Result<String, Failure> {
+        match (self.repository_id(restic), &self.source) {
+            (Err(failure), None) if failure.reason == Reason::NotFound => restic.init()?,
+            (Err(failure), Some(source)) if failure.reason == Reason::NotFound => {
+                restic.init_like(&source.read(|it| it.id().map(|_| it.clone()))?)?;
+            }
+            (result, _) => return result,
+        }
+        restic.id()
+    }
+
+    fn copy(&self, restic: &Restic, ids: &[String], outcome: &mut Outcome) -> Result<(), Failure> {
+        let source =
+            self.source.as_ref().ok_or_else(|| Failure::new(Reason::Failed, "the copy has no source"))?;
+        // Each is opened alone first, because restic does not say which of two repositories has refused.
+        outcome.repository_id = self.repository_id(restic)?;
+        let from;
+        (outcome.source_snapshots, from) = source.read(|it| Ok((it.snapshots()?, it.clone())))?;
+        let progress = |done| self.handle.report(Progress::new(Phase::Uploading, done, 0));
+        restic.copy_from(&from, ids, &progress).map_err(|failure| source.blame("copy from", failure))?;
+        outcome.snapshots = restic.snapshots()?;
+        Ok(())
+    }
+
     fn perform(&self, restic: &Restic) -> Result<Outcome, Failure> {
         let Self { host, handle, runtime, .. } = self;
         let mut outcome = Outcome::default();
         match (&self.task, &self.spool) {
-            (Task::Open { init }, _) => match self.repository_id(restic) {
-                Err(failure) if *init && failure.reason == Reason::NotFound => {
-                    outcome.repository_id = restic.init().and_then(|()| restic.id())?;
+            (Task::Open { init }, _) => {
+                outcome.repository_id =
+                    if *init { self.open_or_create(restic) } else { self.repository_id(restic) }?;
+                if self.known_id.as_ref() != Some(&outcome.repository_id) {
+                    outcome.snapshots = restic.snapshots()?;
                 }
-                Ok(id) if self.known_id.as_ref() == Some(&id) => outcome.repository_id = id,
-                id => (outcome.repository_id, outcome.snapshots) = (id?, restic.snapshots()?),
-            },
+            }
+            (Task::Try, _) => {
+                outcome.repository_id = self.open_or_create(restic)?;
+                outcome.snapshots = restic.try_lock().and_then(|()| restic.snapshots())?;
+            }
+            (Task::Copy { ids }, _) => self.copy(restic, ids, &mut outcome)?,
             (Task::Backup(request), _) => {
                 outcome.saved =
                     Claims { host, job: handle, request, runtime }.back_up(restic, self.folder.as_deref())?;

@@ -45,6 +45,11 @@ impl Lookup {
     }
 }
 
+/// The head of the response does not wait for a repository that is asleep.
+pub(super) async fn probe(body: ByteStream) -> Result<ByteStream, Refusal> {
+    Ok(crate::backup::probe(decode(body).await?).map(|found| encode(&found)).flatten_stream().boxed())
+}
+
 /// Names a pod that may write to the claim `NAMESPACE/NAME`, also one that the API no longer has.
 pub(super) fn writer(host: &Host, claim: &str) -> Option<String> {
     host.table.all().iter().filter(|view| !view.progress.finished).find_map(|view| {

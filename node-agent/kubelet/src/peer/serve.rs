@@ -21,7 +21,7 @@ use tokio_rustls::{StartHandshake, TlsStream};
 
 use super::link::{self, Link};
 use super::tickets::{Issued, Membership};
-use super::{Peers, STATUS_PATH, dial, rest};
+use super::{Peers, STATUS_PATH, dial, rest, tunnel};
 use crate::streams::{Body, Refusal};
 
 /// Longer than Go's clients keep an idle connection, so that no request meets its end.
@@ -30,7 +30,7 @@ const MAX_BUFFER: usize = 128 << 10;
 /// How often an open connection checks whether its client has left the cluster.
 const DEPARTURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One connection. The thread of a move keeps it after the upgrade.
+/// One connection. A move or a tunnel keeps it after the upgrade.
 struct Connection {
     slot: Arc<Slot>,
     /// A second descriptor, by which it is shut down whoever is reading or writing.
@@ -86,6 +86,8 @@ impl Peers {
                     tracing::warn!(node, error, "failed to serve the repository, refusing the request");
                 }
             })
+        } else if let Purpose::ReachRepository { location } = purpose {
+            tunnel::accept(location, request, connection.clone()).map(|()| switching_to(tunnel::PROTOCOL))
         } else if let Purpose::ReadVolume { path, claim } = purpose.clone()
             && let Some(protocol) = request.headers().get(UPGRADE)
         {
@@ -176,6 +178,10 @@ pub(crate) fn upgrade(
             tracing::warn!(%error, "failed to send a volume, keeping it");
         }
     });
+    switching_to(protocol)
+}
+
+fn switching_to(protocol: &'static str) -> Response<Body> {
     let mut response = Response::default();
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use data_encoding::HEXLOWER;
 use litek8s_daemon::connections::{Limiter, Limits};
+use litek8s_protocol::backup::{self, Failure, Reason};
+use litek8s_restic::Route;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -106,9 +108,11 @@ async fn what_restic_sends_to_a_folder_is_a_stock_repository() {
     let root = root.path();
     shell(root, "repo", "restic -q init; head -c 3000000 /dev/urandom >rows").await;
     let ticket = granted("n2", append(&root.join("repo"))).await.unwrap();
-    let remote = RemoteRepository::open(&ticket).await.unwrap();
-    shell(root, &remote.url(), "restic backup rows; restic --no-cache dump latest rows | cmp - rows").await;
-    assert_eq!(remote.failure().await, None);
+    let remote = RemoteRepository::open(&ticket, None).await.unwrap();
+    let Route::Url(url) = remote.route() else { panic!("a folder has no URL") };
+    shell(root, &url, "restic backup rows; restic --no-cache dump latest rows | cmp - rows").await;
+    let own = Failure::new(Reason::Failed, "restic's own");
+    assert_eq!(remote.explain(own.clone()).await, own);
     let left = "restic check --read-data >&2; find repo -perm /077; find repo/locks repo/tmp -type f";
     assert_eq!(shell(root, "repo", left).await, "");
 }
@@ -142,9 +146,9 @@ async fn another_node_only_adds_whole_files_and_learns_why_it_cannot() {
     }
     assert_eq!(shell(&path, "", "find . -type f -exec cat {} +").await, "rows");
 
-    let remote = RemoteRepository::open(&writer).await.unwrap();
+    let remote = RemoteRepository::open(&writer, None).await.unwrap();
     assert_eq!(code(&writer, &format!("POST /data/{id}"), 1 << 60, "").await, 507);
-    assert_eq!(remote.failed().await.reason, litek8s_protocol::backup::Reason::Full);
+    assert_eq!(remote.failed().await.reason, Reason::Full);
     std::fs::rename(&path, root.path().join("unmounted")).unwrap();
     assert_eq!(code(&reader, &format!("POST /locks/{id}"), 4, "rows").await, 503);
     assert!(!path.exists());
@@ -170,6 +174,38 @@ async fn a_ticket_serves_one_purpose_of_a_member_at_one_agent() {
         ((&link).read_to_end(&mut path).is_err() && link.is_broken(), path)
     };
     assert_eq!(tokio::task::spawn_blocking(read).await.unwrap(), (true, b"/data".to_vec()));
+}
+
+#[tokio::test]
+async fn a_tunnel_leads_only_to_the_repositorys_server_and_names_its_refusal() {
+    let [server, other] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [port, other_port] = [&server, &other].map(|it| it.local_addr().unwrap().port());
+    let location = format!("sftp://me@127.0.0.1:{port}//backups");
+    let ticket = granted("n2", Purpose::ReachRepository { location: location.clone() }).await.unwrap();
+    for (host, port) in [("127.0.0.1", other_port), ("127.0.0.2", port), ("localhost", port)] {
+        let failure = tunnel::open(&ticket, host, port).await.err().unwrap();
+        assert!(failure.message.contains("only to the repository's own server"), "{failure}");
+    }
+    assert!(tunnel::open(&granted("n2", volume()).await.unwrap(), "127.0.0.1", port).await.is_err());
+    assert_eq!(code(&ticket, "GET /config", 0, "").await, 403);
+
+    let remote = RemoteRepository::open(&ticket, backup::Endpoint::of(&location)).await.unwrap();
+    let Route::Port(address) = remote.route() else { panic!("ssh takes no proxy") };
+    // The first connection is the one by which `open` has tried the way.
+    let greeter =
+        std::thread::spawn(move || server.incoming().nth(1).unwrap().unwrap().write_all(b"SSH-2.0\n"));
+    let greeting = async || {
+        let (stream, mut line) = (tokio::net::TcpStream::connect(address).await.unwrap(), String::new());
+        BufReader::new(stream).read_line(&mut line).await.map(|_| line).unwrap()
+    };
+    assert_eq!(greeting().await, "SSH-2.0\n");
+    greeter.join().unwrap().unwrap();
+    assert_eq!(greeting().await, "");
+    let failure = remote.explain(Failure::new(Reason::Failed, "EOF")).await;
+    assert!(
+        failure.message.starts_with("on nas: ") && failure.message.contains("Connection refused"),
+        "{failure}"
+    );
 }
 
 #[tokio::test]

@@ -1,9 +1,10 @@
 //! Each failure has its reason, writes no complete snapshot, and harms no older one.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use litek8s_protocol::backup::{Failure, Reason};
+use rustix::net::{AddressFamily, SocketType};
 
 use super::{Fixture, restic};
 
@@ -27,6 +28,20 @@ fn a_missing_silent_or_damaged_repository_and_a_wrong_password_are_told_apart() 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = restic(&format!("rest:http://{}/", listener.local_addr().unwrap()), "hunter2");
     assert_fails(silent.with_idle_timeout(Duration::from_secs(1)).id(), Reason::Unreachable);
+}
+
+#[test]
+fn a_closed_port_is_reported_without_running_restic() {
+    // A socket that is bound but does not listen keeps the port from others.
+    let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+    rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    let address = SocketAddr::try_from(rustix::net::getsockname(&socket).unwrap()).unwrap();
+    let failure = restic(&format!("rest:http://{address}/"), "hunter2").id().unwrap_err();
+    assert!(
+        failure.message.starts_with(&format!("failed to connect to {address}: Connection refused")),
+        "{failure}"
+    );
+    assert_eq!(failure.reason, Reason::Unreachable);
 }
 
 mod long {

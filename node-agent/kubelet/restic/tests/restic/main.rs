@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "the fixtures of tests")]
 
 mod bad_input;
+mod copies;
 mod damage;
 mod intact;
 mod moments;

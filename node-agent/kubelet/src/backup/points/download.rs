@@ -67,7 +67,7 @@ fn dump(backup: &Backup, entry: &Entry, events: &Events) -> anyhow::Result<()> {
     }
     let (reader, writer) = io::pipe()?;
     let path = format!("{}/{}", backup.root, entry.path);
-    let (restic, snapshot) = (&backup.restic, &backup.snapshot);
+    let (restic, snapshot) = (&backup.way.restic, &backup.snapshot);
     std::thread::scope(|scope| {
         let dumping = scope.spawn(move || {
             restic.dump(snapshot, path.trim_end_matches('/'), File::from(OwnedFd::from(writer)))

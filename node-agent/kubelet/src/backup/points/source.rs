@@ -9,14 +9,13 @@ use anyhow::{bail, ensure};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use litek8s_protocol::backup::files::{Entry, Kind, Origin, Paths, Stored};
-use litek8s_protocol::backup::{Failure, Job, Progress, Task};
-use litek8s_restic::{Restic, Selection};
+use litek8s_protocol::backup::{Failure, Progress};
+use litek8s_restic::Selection;
 use litek8s_volume::tree::Tree;
 use tokio_util::sync::CancellationToken;
 
-use crate::backup::{files, tasks};
+use crate::backup::way::{Target, Way};
 use crate::host::Host;
-use crate::peer::RemoteRepository;
 use crate::volumes::local_path::Store;
 use crate::volumes::local_path::restore::failure;
 use crate::volumes::pod_dir::blocking;
@@ -29,22 +28,18 @@ pub(super) enum Source {
 }
 
 pub(super) struct Backup {
-    pub(super) restic: Restic,
+    pub(super) way: Way,
     pub(super) snapshot: String,
     /// The claim's directory in the snapshot.
     pub(super) root: String,
-    /// restic's connection to a repository on another node.
-    _remote: Option<RemoteRepository>,
 }
 
 impl Backup {
     async fn open(host: &Host, stored: &Stored, cancel: CancellationToken) -> Result<Self, Failure> {
-        let mut job = Job::new(stored.repository.clone(), Task::Open { init: false });
-        job.ticket.clone_from(&stored.ticket);
-        let remote = tasks::connect(host, &job).await?;
-        let restic = Restic::through(&job.repository, remote.as_ref().map(RemoteRepository::url).as_deref())?;
-        let restic = restic.with_cancel(cancel).with_cache(files::cache(&host.state_dir));
-        Ok(Self { restic, snapshot: stored.snapshot.clone(), root: stored.source.clone(), _remote: remote })
+        let target =
+            Target { repository: &stored.repository, ticket: stored.ticket.as_ref(), known_id: None };
+        let way = Way::find(host, target, &cancel).await?;
+        Ok(Self { way, snapshot: stored.snapshot.clone(), root: stored.source.clone() })
     }
 
     fn select<'a>(&'a self, paths: &'a [String]) -> Selection<'a> {
@@ -85,7 +80,9 @@ impl Source {
             on_entry(entry)
         };
         match self {
-            Self::Backup(backup) => backup.restic.list_files(backup.select(paths), recursive, &mut show)?,
+            Self::Backup(backup) => {
+                backup.way.restic.list_files(backup.select(paths), recursive, &mut show)?
+            }
             Self::Copy { tree, .. } => {
                 for path in paths.iter().map(Path::new) {
                     if tree.metadata(path)?.is_none() {
@@ -120,7 +117,8 @@ impl Source {
     ) -> anyhow::Result<(PathBuf, Paths)> {
         match self {
             Self::Backup(backup) => {
-                let missing = backup.restic.restore_intact(backup.select(paths), staging, size, progress)?;
+                let missing =
+                    backup.way.restic.restore_intact(backup.select(paths), staging, size, progress)?;
                 let root = staging.join(backup.root.trim_start_matches('/'));
                 // A snapshot could have a link in place of the claim's directory.
                 let relative = root.strip_prefix(staging)?;
