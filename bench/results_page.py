@@ -38,6 +38,7 @@ CHAPTERS = {
         ("An idle cluster", "endurance/rest.py", "rest"),
         ("Pods", "pods/run.py", "pods"),
         ("The first pod", "pods/first_pod.py", "first-pod"),
+        ("Pulls", "pods/pulls.py", "pulls"),
         ("Daily use", "daily-use/daily_use.py", "daily-use"),
         ("Metrics", "pods/scrape.py", "scrape"),
     ],

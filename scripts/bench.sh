@@ -28,6 +28,7 @@ declare -A programs=(
     [pods]=bench/pods/run.py
     [policy]=bench/pods/policy.py
     [policy-connections]=bench/pods/policy_connections.py
+    [pulls]=bench/pods/pulls.py
     [resets]=bench/outages/resets.py
     [rest]=bench/endurance/rest.py
     [restores]=bench/volumes/volume_restores.py

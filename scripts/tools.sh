@@ -237,6 +237,7 @@ debian_packages() {
 		iptables iptables
 		runc runc
 		/usr/bin/time time
+		zstd zstd
 	END
     [ -e /usr/include/stdio.h ] || missing+=(libc6-dev)
     [ "$1" = build ] || python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)
@@ -809,7 +810,7 @@ bench | upstream)
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { reference_keepalived; gobgp; traefik; notification_receivers; python3 scripts/images.py csi nginx postgres; }
+    [ "$1" != bench ] || { reference_keepalived; registry; gobgp; traefik; notification_receivers; python3 scripts/images.py csi nginx postgres; }
     ;;
 esac
 say "the tools are in place"

@@ -33,8 +33,8 @@ class Node(DevCluster):
             self._children.append(subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
         return self._children[-1]
 
-    def start(self, nodes: int) -> None:
-        self.up(f"nodes: {nodes}")
+    def start(self, nodes: int, *flags: str) -> None:
+        self.up(f"nodes: {nodes}", *flags)
         # The node's cgroups are read through the mounts of one of its processes.
         process = Path(f"/proc/{self.spawn('sleep', 'infinity').pid}")
         root, self.netns = process / "root/sys/fs/cgroup", process / "ns/net"
@@ -108,11 +108,11 @@ class Node(DevCluster):
 
 
 @contextmanager
-def running(binary: Path, prefix: str = "bench", nodes: int = 1) -> Iterator[Node]:
+def running(binary: Path, prefix: str = "bench", nodes: int = 1, flags: tuple[str, ...] = ()) -> Iterator[Node]:
     with ExitStack() as cleanup:
         node = Node(binary, cleanup, prefix)
         try:
-            node.start(nodes)
+            node.start(nodes, *flags)
             yield node
         except Exception:
             print(node.log_end(), file=sys.stderr)
