@@ -50,6 +50,10 @@ impl StoreError {
         Self::Io { action: format!("{verb} {}", path.display()), cause: error.to_string() }
     }
 
+    pub(crate) fn thread(cause: impl Display) -> Self {
+        Self::Io { action: "run a thread for a layer".into(), cause: cause.to_string() }
+    }
+
     /// Says which part of an image is invalid.
     pub(crate) fn within(self, part: impl Display) -> Self {
         if let Self::Invalid(message) = self { Self::Invalid(format!("{part}: {message}")) } else { self }

@@ -3,15 +3,16 @@
 //! A layer enters the store only when both its blob and its content had the right digest, and all below it are there.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::executor::block_on;
+use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
-use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::Failure;
@@ -22,7 +23,7 @@ use crate::manifest::Descriptor;
 use crate::store::{BlobFile, Layer, LayerId};
 use crate::{Digest, Progress, Store};
 
-/// How many layers of one image are downloaded at a time, as in containerd. As many are unpacked at a time.
+/// How many layers of one image are downloaded at a time, as in containerd. As many are decompressed at a time.
 const CONCURRENCY: usize = 3;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -51,12 +52,28 @@ enum Start {
     Nothing(Arc<Download>),
 }
 
+/// A blob with one of its image's slots for decompression. The slot is free again once the blob has been read, so a layer
+/// that only waits for those below does not hold up those above.
+struct Slotted<R> {
+    blob: R,
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
+impl<R: Read> Read for Slotted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.blob.read(buffer)
+    }
+}
+
 /// The work on the layers of one image.
 struct Assembly<'a> {
     store: &'a Store,
     sources: &'a Sources,
     /// The folders of the finished layers, lowest first.
     finished: watch::Sender<Vec<PathBuf>>,
+    /// Layers get them lowest first, and a second attempt takes none. So a layer never waits for one that a higher layer
+    /// holds while it waits in turn.
+    slots: Arc<Semaphore>,
     meters: Mutex<Vec<Arc<Meter>>>,
     cancel: CancellationToken,
 }
@@ -72,7 +89,8 @@ impl Store {
     ) -> Result<Vec<Layer>, Failure> {
         let (finished, cancel) = (watch::Sender::default(), CancellationToken::new());
         let _cancel_on_drop = cancel.clone().drop_guard();
-        let assembly = Assembly { store: self, sources, finished, meters: Mutex::default(), cancel };
+        let slots = Arc::new(Semaphore::new(CONCURRENCY));
+        let assembly = Assembly { store: self, sources, finished, slots, meters: Mutex::default(), cancel };
         let ids = LayerId::of_image(diff_ids);
         let starts = assembly.look_up(ids.clone(), blobs).await?;
         let mut downloads = Vec::new();
@@ -127,7 +145,7 @@ impl Assembly<'_> {
         &self,
         steps: Vec<impl Future<Output = Result<Layer, Failure>>>,
     ) -> Result<Vec<Layer>, Failure> {
-        let (mut steps, mut layers) = (futures::stream::iter(steps).buffered(CONCURRENCY), Vec::new());
+        let (mut steps, mut layers) = (FuturesOrdered::from_iter(steps), Vec::new());
         while let Some(result) = steps.next().await {
             match result {
                 Ok(layer) => {
@@ -145,16 +163,17 @@ impl Assembly<'_> {
     }
 
     async fn add(&self, id: LayerId, blob: &Descriptor, start: Start) -> Result<Layer, Failure> {
-        let download = match start {
+        let (download, slot) = match start {
             Start::Unpacked(layer) => return Ok(layer),
-            Start::Nothing(download) => download,
+            Start::Nothing(download) => (download, self.slot().await?),
             Start::Blob(kept) => {
+                let slot = self.slot().await?;
                 let _turn = self.unless_cancelled(self.store.turns.take((id.chain_id, None))).await?;
-                match self.unpack(id, kept.section(), kept.blob.size).await {
+                match self.unpack(id, Slotted { blob: kept.section(), _slot: slot }, kept.blob.size).await {
                     Ok(layer) => return Ok(self.keep(layer, id, Some(kept)).await?),
                     Err(StoreError::Invalid(cause)) if !self.cancel.is_cancelled() => {
                         tracing::warn!(cause, "failed to unpack a layer from its kept blob, downloading it");
-                        self.join(blob)
+                        (self.join(blob), None)
                     }
                     Err(error) => return Err(error.into()),
                 }
@@ -162,15 +181,26 @@ impl Assembly<'_> {
         };
         let turn = self.store.turns.take((id.chain_id, Some(Arc::as_ptr(&download).addr())));
         let _turn = self.unless_cancelled(turn).await?;
-        let layer = self.unpack_download(id, &download).await?;
+        let layer = self.unpack_download(id, &download, slot).await?;
         Ok(self.keep(layer, id, download.file()).await?)
     }
 
-    async fn unpack_download(&self, id: LayerId, download: &Download) -> Result<Layer, Failure> {
+    async fn unpack_download(
+        &self,
+        id: LayerId,
+        download: &Download,
+        slot: Option<OwnedSemaphorePermit>,
+    ) -> Result<Layer, Failure> {
         download.start();
         let size = download.meter.blob.size;
-        let attempt = || self.unpack(id, download.reader(0).blocking(self.cancel.clone()), size);
-        let error = match attempt().await {
+        let attempt = |slot| {
+            self.unpack(
+                id,
+                Slotted { blob: download.reader(0).blocking(self.cancel.clone()), _slot: slot },
+                size,
+            )
+        };
+        let error = match attempt(slot).await {
             Ok(layer) => return Ok(layer),
             Err(error) => error,
         };
@@ -178,9 +208,11 @@ impl Assembly<'_> {
         if matches!(error, StoreError::Invalid(_)) || download.has_used_neighbours() {
             self.unless_cancelled(download.finished()).await??;
         }
-        Ok(if download.has_restarted() { attempt().await? } else { Err(error)? })
+        let result = if download.has_restarted() { attempt(None).await } else { Err(error) };
+        Ok(result?)
     }
 
+    /// It has a thread of its own. In tokio's pool, many such threads could leave none for the downloads that they wait for.
     async fn unpack(
         &self,
         id: LayerId,
@@ -188,16 +220,19 @@ impl Assembly<'_> {
         size: u64,
     ) -> Result<Layer, StoreError> {
         let (finished, cancel) = (self.finished.subscribe(), self.cancel.clone());
-        let unpack = move |store: &Store| {
+        let (store, (sender, result)) = (self.store.clone(), oneshot::channel());
+        let unpack = move || {
             let lower = || {
                 let mut finished = finished.clone();
                 let wait = finished.wait_for(|finished| finished.len() >= id.position);
                 let finished = block_on(cancel.run_until_cancelled(wait)).and_then(Result::ok);
                 finished.map(|finished| finished[..id.position].to_vec()).ok_or(StoreError::Cancelled)
             };
-            store.add_layer(id, blob, size, &lower, &cancel)
+            // Nobody waits for the layer of a pull that was dropped.
+            let _ = sender.send(store.add_layer(id, blob, size, &lower, &cancel));
         };
-        self.store.blocking(unpack).await
+        std::thread::Builder::new().name("unpack".into()).spawn(unpack).map_err(StoreError::thread)?;
+        result.await.map_err(|_| StoreError::thread("it panicked"))?
     }
 
     /// Without a `blob`, another pull has added the layer before this one's download was complete.
@@ -208,6 +243,12 @@ impl Assembly<'_> {
             Ok(layer)
         };
         self.store.blocking(keep).await
+    }
+
+    async fn slot(&self) -> Result<Option<OwnedSemaphorePermit>, StoreError> {
+        // Tokio's budget could put off the request of a lower layer, and let a higher one go first.
+        let request = tokio::task::coop::unconstrained(Arc::clone(&self.slots).acquire_owned());
+        Ok(self.unless_cancelled(request).await?.ok())
     }
 
     async fn unless_cancelled<T>(&self, work: impl Future<Output = T>) -> Result<T, StoreError> {

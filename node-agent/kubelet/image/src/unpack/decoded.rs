@@ -40,7 +40,6 @@ pub(super) fn with_decoded(
     diff_id: Digest,
     consume: impl FnOnce(&mut Decoded) -> Result<()>,
 ) -> Result<()> {
-    let failed = |cause: String| StoreError::Io { action: "run a thread for a layer".into(), cause };
     thread::scope(|scope| {
         let ((emptied, empty), (decoded, unhashed), (hashed, filled)) = (channel(), channel(), channel());
         let decoder = Builder::new().name("decompress".into()).spawn_scoped(scope, move || {
@@ -49,15 +48,15 @@ pub(super) fn with_decoded(
                 let _ = decoded.send(Err(error));
             }
         });
-        let decoder = decoder.map_err(|error| failed(error.to_string()))?;
+        let decoder = decoder.map_err(StoreError::thread)?;
         let hasher = Builder::new()
             .name("hash".into())
             .spawn_scoped(scope, move || hash(diff_id.hasher(), &unhashed, &hashed))
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(StoreError::thread)?;
         // Dropping the reader ends both threads.
         let consumed = consume(&mut Decoded { filled, emptied, current: Chunk::default() });
         let (Ok(()), Ok(digest)) = (decoder.join(), hasher.join()) else {
-            return Err(failed("it panicked".into()));
+            return Err(StoreError::thread("it panicked"));
         };
         consumed.and_then(|()| verify(digest, diff_id))
     })

@@ -65,7 +65,8 @@ fn with_last_byte_changed(bytes: &[u8]) -> Vec<u8> {
 async fn layers_are_unpacked_side_by_side_while_they_arrive_but_not_used() {
     let lower = tar().file("first", "").file("large", noise(1, 1 << 20));
     let upper = tar().dir("app", 0o755).file("app/a", "").hard_link("app/b", "app/a");
-    let parts = Parts::new([lower, upper], plain);
+    let parts =
+        Parts::new([lower, tar().file("2", ""), tar().file("3", ""), tar().file("4", ""), upper], plain);
     let (node, registry) = serving(&parts);
     let blob = parts.blobs[0].clone();
     registry
@@ -73,8 +74,8 @@ async fn layers_are_unpacked_side_by_side_while_they_arrive_but_not_used() {
     tokio::select! {
         _ = node.pull(APP) => panic!("the pull ended"),
         () = async {
-            eventually("files of both layers", || is_in_a_draft(&node, "first") && is_in_a_draft(&node, "app/b")).await;
-            assert_eq!(node.counts(), [0, 0, 0, 2]);
+            eventually("files of the lowest and the highest layer", || is_in_a_draft(&node, "first") && is_in_a_draft(&node, "app/b")).await;
+            assert_eq!(node.counts(), [0, 0, 0, 5]);
         } => {}
     }
     eventually("the drafts go with the pull", || node.counts() == [0; 4]).await;
