@@ -16,6 +16,7 @@ use litek8s_plan::mesh::{
 use tokio::time::Instant;
 
 use super::precedence::{Host, NO_LINK};
+use crate::firewall_watch::{FirewallWatch, has_firewall};
 use firewall::FirewallCheck;
 
 /// How often the machine's own routes are read again while there are no lanes.
@@ -41,6 +42,9 @@ pub(super) struct TrustedLan {
     links: Vec<(IpNet, u32)>,
     filter: RoutedFilter,
     firewall: FirewallCheck,
+    firewall_watch: FirewallWatch,
+    /// Whether another program filters packets; `None` if that has to be looked up. It stays true through reloads.
+    has_firewall: Option<bool>,
     error: Option<String>,
 }
 
@@ -54,13 +58,18 @@ impl TrustedLan {
             links: Vec::new(),
             filter: RoutedFilter::default(),
             firewall: FirewallCheck::default(),
+            firewall_watch: FirewallWatch::open(&netns)?,
+            has_firewall: None,
             error: None,
         })
     }
 
-    /// Returns when another program has changed the table. Cancel-safe.
+    /// Returns when another program has changed the table, or may have started a firewall. Cancel-safe.
     pub(super) async fn changed(&mut self) {
-        self.table.changed().await;
+        tokio::select! {
+            () = self.table.changed() => {}
+            () = self.firewall_watch.changed(), if self.has_firewall == Some(false) => self.has_firewall = None,
+        }
         self.applied = None;
     }
 
@@ -96,7 +105,10 @@ impl TrustedLan {
 
     async fn apply(&mut self, inputs: &Inputs, overlay: &Overlay) -> Result<(), KernelError> {
         let written = async {
-            let filter = routing::filter(inputs, &HostNetwork::list(&Netns::current()?).await?);
+            let netns = Netns::current()?;
+            let mut filter = routing::filter(inputs, &HostNetwork::list(&netns).await?);
+            filter.has_firewall =
+                !filter.lanes.is_empty() && *self.has_firewall.get_or_insert_with(|| has_firewall(&netns));
             if filter != self.filter {
                 self.firewall.forget_readings();
                 // Some connections stay in WireGuard while the route back to their source is a lane.
@@ -119,7 +131,7 @@ impl TrustedLan {
         if !is_trusted {
             self.firewall = FirewallCheck::default();
         }
-        if !self.filter.lanes.is_empty()
+        if self.filter.has_firewall
             && self.firewall.is_due(now)
             && let Ok(counters) = self.table.counters().await
         {

@@ -20,7 +20,8 @@ pub const ONLY_SYN_CHAIN: &str = "only-syn";
 /// Like [`ONLY_SYN_CHAIN`], but the rule accepts those segments.
 pub const PAST_SYN_CHAIN: &str = "past-syn";
 
-/// In family `netdev`, a base chain is named by this and its interface. A slash and further text may follow.
+/// In family `netdev`, a base chain is named by this and its interface. A slash and further text may follow. The chain
+/// of a pod's link ends with a slash and the pod's IPv4 address, if it has one.
 pub(super) const INGRESS_CHAIN_PREFIX: &str = "from-";
 
 /// The kind of a table.
@@ -77,7 +78,9 @@ impl Dialect {
             Self::Logging(group) => {
                 chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])
             }
-            Self::RoutedPorts if self.device(chain).is_some() => Some(fixed::routed_port_rules()),
+            Self::RoutedPorts if self.device(chain).is_some() => {
+ Some(fixed::routed_port_rules(chain.rsplit('/').next()?.parse().ok()))
+}
             Self::Ports | Self::RoutedPorts => fixed::port_rules(chain),
             Self::Forwarding => self.device(chain).map(|_| fixed::forwarding_rules()),
             Self::Exempting => Some(fixed::exempting_rules()),

@@ -179,7 +179,9 @@ fn table<'a>(name: &str, is_bridged: bool, ports: impl IntoIterator<Item = &'a P
             Wiring::Routed { index } | Wiring::Joining { index } => {
                 // `NF_NETDEV_INGRESS` has the number of this hook.
                 let ingress = Chain::filter(Hook::Prerouting, PRIORITY, []);
-                table.chains.insert(format!("{INGRESS_CHAIN_PREFIX}{}/{index}", port.link), ingress);
+                let ipv4 = port.addresses.iter().find(|address| address.is_ipv4());
+                let suffix = ipv4.map(|address| format!("/{address}")).unwrap_or_default();
+                table.chains.insert(format!("{INGRESS_CHAIN_PREFIX}{}/{index}{suffix}", port.link), ingress);
             }
         }
         hardware.insert([link, Datum::Hardware(port.mac)]);

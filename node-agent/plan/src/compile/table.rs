@@ -51,8 +51,8 @@ pub(super) fn table(
         .chain(former())
         .any(|address| address.is_ipv6());
     let families: &[Family] = if six { &[Family::V4, Family::V6] } else { &[Family::V4] };
-    let mut table =
-        Table { name: TABLE.to_owned(), sets: sets(families), chains: fixed_chains(facts.mask, families) };
+    let chains = fixed_chains(facts.mask, families, &former().map(Family::of).collect());
+    let mut table = Table { name: TABLE.to_owned(), sets: sets(families), chains };
     for &family in families {
         let nodes = facts.node_addresses.iter().copied().map(IpNet::from);
         let all = facts.cluster_networks.iter().copied().chain(nodes).chain(unmarked(family));
@@ -168,13 +168,15 @@ fn sets(families: &[Family]) -> BTreeMap<String, Set> {
     sets.into_iter().map(|(name, set)| (name.to_owned(), set)).collect()
 }
 
-/// The chains that do not depend on the VIPs.
-fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
+/// The chains that do not depend on the VIPs, but only on the families `of_former` VIPs.
+fn fixed_chains(mask: u32, families: &[Family], of_former: &BTreeSet<Family>) -> BTreeMap<String, Chain> {
     let rules = |of: &dyn Fn(Family, &Names) -> Vec<Rule>| -> Vec<Rule> {
         families.iter().flat_map(|&family| of(family, names(family))).collect()
     };
     let base = |base, rules| Chain { base: Some(base), rules };
-    let marked = in_set(Selector::Mark(mask), VIP_MARKS, Verdict::Goto("exits".to_owned()));
+    // Most packets have no mark, and are spared the lookup.
+    let mut marked = in_set(Selector::Mark(mask), VIP_MARKS, Verdict::Goto("exits".to_owned()));
+    marked.matches.insert(0, !Match::is(Selector::Mark(mask), Datum::Mark(0)));
     let exits = |family, names: &Names| {
         let key = vec![Selector::Mark(mask), Selector::Source(family), Selector::OutputInterface];
         vec![Rule::always(Statement::VerdictMap(key, names.vip_exits.to_owned()))]
@@ -194,7 +196,7 @@ fn fixed_chains(mask: u32, families: &[Family]) -> BTreeMap<String, Chain> {
     // have no mark and are dropped here. Within the cluster they pass, because they may be answers of the VIP's next
     // holder.
     let mut last = vec![marked];
-    last.extend(families.iter().map(|&family| {
+    last.extend(of_former.iter().map(|&family| {
         in_set(Selector::Source(family), names(family).former_vips, Verdict::Goto("former".to_owned()))
     }));
     let mut former =

@@ -47,6 +47,8 @@ pub struct RoutedFilter {
     pub has_tunnels: bool,
     /// Whether the node's own connections get the address of a VPN that admits no replies from other links.
     pub has_strict_vpn: bool,
+    /// Whether another program filters packets. Only then are the packets of the lanes counted for a [`Crossing`].
+    pub has_firewall: bool,
 }
 
 /// A kind of packet on a lane that the host's firewall may drop.
@@ -82,14 +84,14 @@ impl RoutedFilter {
     /// The filter as an nftables table.
     pub fn table(&self) -> Table {
         let mut table = Table::new(ROUTED_TABLE);
-        let mut guard = vec![accept([Match::input_prefix(LINK_PREFIX)]), accept([Match::input("lo")])];
+        let mut guard = vec![accept([Match::input_prefix(LINK_PREFIX)])];
         for family in Family::ALL {
             let pods = add_set(&mut table, "pods", family, self.pods.iter().copied());
             guard.push(Rule::new([Match::member([Selector::Source(family)], pods)], [goto("from-pods")]));
         }
         table.chains.insert("guard".into(), Chain::filter(Hook::Prerouting, RAW_PRIORITY, guard));
         lanes::add_to(&mut table, self);
-        append(&mut table, "from-pods", [Rule::always(Verdict::Drop)]);
+        append(&mut table, "from-pods", [accept([Match::input("lo")]), Rule::always(Verdict::Drop)]);
         // The node chooses its address before a Service's is translated, and wg-quick would drop a local pod's reply.
         for own in self.own.iter().filter(|_| self.has_strict_vpn) {
             let matches =

@@ -153,7 +153,7 @@ async fn the_tables_are_taken_over_repaired_and_removed_and_others_stay() {
         &format!("flush chain inet litek8s-policy {log}"),
         "delete element inet litek8s-policy ingress-ipv4-pods { 10.42.0.2 }",
         "delete table inet litek8s-policy",
-        "flush chain netdev litek8s-policy from-litek8s-5/105",
+        "flush chain netdev litek8s-policy from-litek8s-5/105/10.42.0.5",
         "delete table netdev litek8s-policy",
         "insert rule bridge litek8s-policy sources accept",
         "flush set bridge litek8s-policy ports",

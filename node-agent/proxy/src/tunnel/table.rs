@@ -89,7 +89,7 @@ fn outer_packets(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
         let port = [Match::protocol(protocol::UDP), Match::destination_port(PORT)];
         Rule::new([port.as_slice(), matches].concat(), statements.to_vec())
     };
-    let [mut prerouting, mut input, mut forward, mut output] = [(); 4].map(|()| Vec::<Rule>::new());
+    let [mut prerouting, mut input, mut admitted, mut passing, mut output] = [(); 5].map(|()| Vec::<Rule>::new());
     let refuse = [Statement::Counter, DROP];
     let is_on_lane = || Match::is(Selector::Mark(LANE_TUNNEL_MARK), Datum::Mark(LANE_TUNNEL_MARK));
     for &(family, network) in own {
@@ -104,22 +104,27 @@ fn outer_packets(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
             ]
         };
         prerouting.push(vxlan(&authentic(Match::input(DEVICE)), &[Statement::Notrack]));
-        for authentic in [Match::input(DEVICE), is_on_lane()].map(authentic) {
-            // The inner packet inherits the mark.
-            input.push(vxlan(&authentic, &[Statement::VerdictMap(vec![source], name("nodes", family))]));
-            input.push(vxlan(&authentic, &[ACCEPT]));
+        // The inner packet inherits the mark.
+        admitted.push(Rule::always(Statement::VerdictMap(vec![source], name("nodes", family))));
+        for authentic in [is_on_lane(), Match::input(DEVICE)].map(authentic) {
+            input.push(vxlan(&authentic, &[goto("admitted")]));
         }
-        forward.push(vxlan(&[to_node(), !Match::input(DEVICE)], &refuse));
-        forward.push(vxlan(&[to_node(), Test::CtStatus(CtStatus::DNAT).into()], &refuse));
+        passing.push(Rule::new([to_node(), !Match::input(DEVICE)], refuse.clone()));
+        passing.push(Rule::new([to_node(), Test::CtStatus(CtStatus::DNAT).into()], refuse.clone()));
         // Without the mesh's route it would leave unencrypted.
-        output.push(vxlan(&[to_node(), !Match::output(DEVICE), !is_on_lane()], &[DROP]));
+        output.push(vxlan(&[!Match::output(DEVICE), to_node()], &[DROP]));
         output.push(vxlan(&[to_node()], &[Statement::Notrack]));
     }
     input.push(vxlan(&[], &refuse));
+    output.insert(0, vxlan(&[is_on_lane()], &[Statement::Notrack, ACCEPT]));
+    // Inner packets share this chain, because every packet pays for each.
+    let forward = [Rule::new([Match::input(LINK)], [UNMARK]), vxlan(&[], &[goto("passing")])];
     vec![
         ("outer-prerouting", Chain::filter(Hook::Prerouting, RAW_PRIORITY, prerouting)),
         ("outer-input", Chain::filter(Hook::Input, MARK_PRIORITY, input)),
-        ("outer-forward", Chain::filter(Hook::Forward, RAW_PRIORITY, forward)),
+        ("admitted", Chain::regular(admitted)),
+        ("forward", Chain::filter(Hook::Forward, RAW_PRIORITY, forward)),
+        ("passing", Chain::regular(passing)),
         ("outer-output", Chain::filter(Hook::Output, RAW_PRIORITY, output)),
     ]
 }
@@ -151,7 +156,6 @@ fn arrivals(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
         ("inner-prerouting", Chain::filter(Hook::Prerouting, ARRIVAL_PRIORITY, from_link(goto("arrival")))),
         ("remark", Chain::regular(remark)),
         ("remark-prerouting", Chain::filter(Hook::Prerouting, REMARK_PRIORITY, from_link(goto("remark")))),
-        ("inner-forward", Chain::filter(Hook::Forward, RAW_PRIORITY, from_link(UNMARK))),
     ]
 }
 

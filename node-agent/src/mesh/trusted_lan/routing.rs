@@ -136,6 +136,7 @@ fn add_routes(routing: &mut Routing, filter: &RoutedFilter, link: &str, lane: &L
 #[cfg(test)]
 mod tests {
     use litek8s_kernel::{Netns, TableWriter};
+    use litek8s_nft::ChainType;
     use litek8s_plan::mesh::{MeshGateways, ROUTED_TABLE};
 
     use super::*;
@@ -160,6 +161,7 @@ mod tests {
             gateways,
             has_tunnels: true,
             has_strict_vpn: true,
+            has_firewall: true,
         }
     }
 
@@ -181,8 +183,12 @@ mod tests {
     #[tokio::test]
     async fn a_table_that_is_in_force_is_not_written_again() {
         let mut writer = TableWriter::open(&Netns::unnamed().unwrap(), ROUTED_TABLE).unwrap();
-        let table = beside(|_| ()).table();
-        assert!(!writer.sync(&table).unwrap().is_empty());
-        assert_eq!(writer.sync(&table).unwrap(), []);
+        for (has_firewall, filter_chains) in [(false, 4), (true, 6), (false, 4)] {
+            let table = RoutedFilter { has_firewall, ..beside(|_| ()) }.table();
+            assert!(!writer.sync(&table).unwrap().is_empty());
+            assert_eq!(writer.sync(&table).unwrap(), []);
+            let bases = table.chains.values().filter_map(|chain| chain.base);
+            assert_eq!(bases.filter(|base| base.kind == ChainType::Filter).count(), filter_chains);
+        }
     }
 }

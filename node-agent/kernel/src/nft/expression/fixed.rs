@@ -1,6 +1,8 @@
 //! The rules that the model cannot express, as programs: those that log, clamp the segment size, test TCP's flags, forward
 //! frames, filter ARP, and guard the pods' links.
 
+use std::net::Ipv4Addr;
+
 use litek8s_nft::{Family, Field, Selector, Verdict, protocol};
 
 use super::{
@@ -125,17 +127,16 @@ pub(in crate::nft) fn log(group: u16, chain: &str) -> Program {
     ])
 }
 
-/// The rules of the [`PortGuard`](crate::PortGuard) at the ingress of a routed pod's link. The first decides about
-/// almost every packet.
-pub(in crate::nft) fn routed_port_rules() -> Vec<Program> {
-    vec![
-        rule()
-            .is(ETHER_TYPE, &IPV4)
-            .port_has(origin(Selector::Source(Family::V4)), set::SOURCES_IPV4)
-            .accept(),
+/// The rules of the [`PortGuard`](crate::PortGuard) at the ingress of the link of a routed pod with this `address`. The
+/// first decides about almost every packet, and needs no lookup.
+pub(in crate::nft) fn routed_port_rules(address: Option<Ipv4Addr>) -> Vec<Program> {
+    let source = origin(Selector::Source(Family::V4));
+    let own = address.map(|address| rule().is(ETHER_TYPE, &IPV4).is(source, &address.octets()).accept());
+    let others = [
         rule().port_has(origin(Selector::HardwareSource), set::HARDWARE).goto(chain::SOURCES),
         rule().goto(chain::FORGED),
-    ]
+    ];
+    own.into_iter().chain(others).collect()
 }
 
 /// The rules of another chain of the [`PortGuard`](crate::PortGuard).

@@ -40,6 +40,9 @@ pub(super) fn add_to(table: &mut Table, filter: &RoutedFilter) {
         return;
     }
     fixed_chains(table, filter);
+    if filter.has_firewall {
+        counting_chains(table, filter);
+    }
     for (index, (link, lanes)) in filter.lanes.iter().enumerate() {
         for family in Family::ALL {
             let lanes: Vec<&Lane> =
@@ -53,7 +56,8 @@ pub(super) fn add_to(table: &mut Table, filter: &RoutedFilter) {
             lan.tunnels(table);
         }
     }
-    append(table, "to-node", [Rule::always(Verdict::Drop)]);
+    let probes = PROBE_TYPES.map(|(family, number)| accept([Test::IcmpType(family, number).into()]));
+    append(table, "to-node", probes.into_iter().chain([Rule::always(Verdict::Drop)]));
 }
 
 /// The chains that the rules of each link are appended to. Those of the type `nat` see only a connection's first packet.
@@ -68,28 +72,13 @@ fn fixed_chains(table: &mut Table, filter: &RoutedFilter) {
         accept(is_new_client),
         Rule::always(Statement::SetMark { mask: OFF_LANE_MARK, value: OFF_LANE_MARK }),
     ];
-    let own_addresses = filter.own.iter().flat_map(|own| [pod_side(*own), probe_address(*own)]);
-    let to_node = own_addresses.map(|address| Rule::new([Match::destination(address)], [goto("to-node")]));
-    let probes = PROBE_TYPES.map(|(family, number)| accept([Test::IcmpType(family, number).into()]));
-    let not_first = [
-        Test::CtStatus(CtStatus::CONFIRMED).into(),
-        Test::CtState(CtState::INVALID | CtState::UNTRACKED).into(),
-    ];
     let chains = [
-        ("from-lan", Chain::regular(to_node)),
-        ("to-node", Chain::regular(probes)),
         ("choice", Chain::filter(Hook::Prerouting, CHOICE_PRIORITY, settled)),
         ("from-strangers", Chain::regular(strangers)),
-        (
-            "before-firewall",
-            Chain::filter(Hook::Forward, BEFORE_FIREWALL, not_first.map(|test| accept([test]))),
-        ),
         // Before all masquerading, which would also change this node's probes.
         ("after-firewall", Chain::nat(Hook::Postrouting, 0, [])),
     ];
     table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
-    let counters = Crossing::ALL.into_iter().flat_map(Crossing::counters);
-    table.chains.extend(counters.map(|name| (name, Chain::regular([Rule::always(Statement::Counter)]))));
     if !filter.has_tunnels {
         return;
     }
@@ -109,9 +98,23 @@ fn fixed_chains(table: &mut Table, filter: &RoutedFilter) {
             Chain::filter(Hook::Input, AFTER_FIREWALL, [Rule::new(is_unwrapped, [goto("unwrapped")])]),
         ),
         ("tunnels-leaving", Chain::filter(Hook::Output, RAW_PRIORITY, [])),
-        ("tunnels-left", Chain::filter(Hook::Output, AFTER_FIREWALL, [])),
     ];
     table.chains.extend(chains.map(|(name, chain)| (name.to_owned(), chain)));
+}
+
+/// The chains that only a node with a firewall has. Every packet pays for a filter chain.
+fn counting_chains(table: &mut Table, filter: &RoutedFilter) {
+    let not_first = [
+        Test::CtStatus(CtStatus::CONFIRMED).into(),
+        Test::CtState(CtState::INVALID | CtState::UNTRACKED).into(),
+    ];
+    let before = Chain::filter(Hook::Forward, BEFORE_FIREWALL, not_first.map(|test| accept([test])));
+    table.chains.insert("before-firewall".to_owned(), before);
+    if filter.has_tunnels {
+        table.chains.insert("tunnels-left".to_owned(), Chain::filter(Hook::Output, AFTER_FIREWALL, []));
+    }
+    let counters = Crossing::ALL.into_iter().flat_map(Crossing::counters);
+    table.chains.extend(counters.map(|name| (name, Chain::regular([Rule::always(Statement::Counter)]))));
 }
 
 /// The lanes of one link and family.
@@ -130,11 +133,14 @@ impl Lan<'_> {
     fn pods_and_clients(&self, table: &mut Table) {
         let (from, to) = (self.arriving(&self.neighbours), self.leaving(&self.neighbours));
         let is_stranger = || !Match::source(self.own);
-        append(
-            table,
-            "from-pods",
-            [Rule::new(with(&from, [Match::destination(self.own)]), [goto("from-lan")])],
-        );
+        // Packets for the node's two addresses in its pod network are judged further, and those for its pods are not.
+        let to_own = [Match::destination(self.own)];
+        let to_pod = [pod_side(self.own), probe_address(self.own)].map(|node| !Match::destination(node));
+        let admitted = [
+            accept(with(&with(&to_own, to_pod), from.clone())),
+            Rule::new(with(&to_own, from.clone()), [goto("to-node")]),
+        ];
+        append(table, "from-pods", admitted);
         let to_neighbour = Match::member([Selector::Destination(self.family)], &*self.neighbours);
         let choice = [
             Rule::new(from.clone(), [SET_ROUTED, ACCEPT]),
@@ -142,14 +148,10 @@ impl Lan<'_> {
         ];
         append(table, "choice", choice);
         let of_client = with(&to, [is_translated(), is_stranger()]);
-        for (side, chain) in ["before-firewall", "after-firewall"].into_iter().enumerate() {
-            let rules = [
-                Rule::new(from.clone(), [count(Crossing::FromNeighbour, side)]),
-                Rule::new(of_client.clone(), [count(Crossing::FromClient, side)]),
-                Rule::new(to.clone(), [SET_ROUTED]),
-            ];
-            append(table, chain, rules);
-        }
+        let chains = ["before-firewall", "after-firewall"];
+        self.count(table, Crossing::FromNeighbour, chains, &from);
+        self.count(table, Crossing::FromClient, chains, &of_client);
+        self.mark_routed(table, to.to_vec());
         let snat = Statement::Snat { to: Nat::Address(lane_source(self.own)), fully_random: true };
         source_nat(table).push(Rule::new(of_client, [snat]));
     }
@@ -164,7 +166,7 @@ impl Lan<'_> {
         let behind = self.lanes.iter().flat_map(|lane| self.filter.gateways_behind(lane));
         let behind = self.add_set(table, "behind", behind.map(|(destination, _)| destination));
         let to_gateway = with(&self.leaving(&behind), [Match::source(self.own)]);
-        append(table, "before-firewall", [Rule::new(to_gateway, [SET_ROUTED])]);
+        self.mark_routed(table, to_gateway);
     }
 
     /// Every neighbour's tunnel is admitted, because the two ends change their routes one after the other.
@@ -178,17 +180,28 @@ impl Lan<'_> {
         let vxlan = [Match::protocol(protocol::UDP), Match::is(Selector::DestinationPort, ports)];
         let (from, to) = (with(&vxlan, self.arriving(&ends)), with(&vxlan, self.leaving(&ends)));
         let admitted = with(&vxlan, self.arriving(&self.neighbours));
-        let rules = [
-            ("to-node", Rule::new(from.clone(), [count(Crossing::TunnelIn, 0)])),
-            ("to-node", Rule::new(admitted, [SET_TUNNEL, Statement::Notrack, ACCEPT])),
-            ("tunnels-arrived", Rule::new(from, [count(Crossing::TunnelIn, 1)])),
-            (
-                "tunnels-leaving",
-                Rule::new(to.clone(), [SET_TUNNEL, Statement::Notrack, count(Crossing::TunnelOut, 0)]),
-            ),
-            ("tunnels-left", Rule::new(to, [count(Crossing::TunnelOut, 1)])),
-        ];
-        rules.into_iter().for_each(|(chain, rule)| append(table, chain, [rule]));
+        append(table, "tunnels-leaving", [Rule::new(to.clone(), [SET_TUNNEL, Statement::Notrack])]);
+        self.count(table, Crossing::TunnelOut, ["tunnels-leaving", "tunnels-left"], &to);
+        self.count(table, Crossing::TunnelIn, ["to-node", "tunnels-arrived"], &from);
+        append(table, "to-node", [Rule::new(admitted, [SET_TUNNEL, Statement::Notrack, ACCEPT])]);
+    }
+
+    /// Counts the packets that match in the chain before the firewall, and in the one after it.
+    fn count(&self, table: &mut Table, crossing: Crossing, chains: [&str; 2], matches: &[Match]) {
+        if self.filter.has_firewall {
+            for (chain, counter) in chains.into_iter().zip(crossing.counters()) {
+                append(table, chain, [Rule::new(matches.to_vec(), [Verdict::Jump(counter).into()])]);
+            }
+        }
+    }
+
+    /// Marks the connections that match for the firewall to accept, and again in case it has overwritten the mark.
+    fn mark_routed(&self, table: &mut Table, matches: Vec<Match>) {
+        let rule = Rule::new(matches, [SET_ROUTED]);
+        if self.filter.has_firewall {
+            append(table, "before-firewall", [rule.clone()]);
+        }
+        append(table, "after-firewall", [rule]);
     }
 
     fn add_set(&self, table: &mut Table, stem: &str, networks: impl Iterator<Item = IpNet>) -> String {
@@ -206,9 +219,4 @@ impl Lan<'_> {
 
 fn with(matches: &[Match], more: impl IntoIterator<Item = Match>) -> Vec<Match> {
     matches.iter().cloned().chain(more).collect()
-}
-
-/// Counts a packet before the firewall (`side` 0) or after it (1).
-fn count(crossing: Crossing, side: usize) -> Statement {
-    Verdict::Jump(crossing.counters()[side].clone()).into()
 }
