@@ -27,9 +27,9 @@ if [ "${1:-}" = --containers ]; then
     modules+=(loop)
 elif [ "${1:-}" = --clusters ]; then
     shift
-    [ $# != 0 ] || set -- homes:: machines:: underlays:: paths::neighbours paths::tls::a_home paths::trusted_lan:: \
+    [ $# != 0 ] || set -- homes:: machines:: underlays:: paths::neighbours paths::tls::a_home paths::tls::long:: paths::trusted_lan:: \
         paths::routing_rules:: paths::devices:: mesh::nodes mesh_gateways:: client_address:: containers::vm:: \
-        failures::peers::a_peer failures::vpn::selected sites::the_homes
+        failures::nodes::a_ failures::peers::a_peer failures::vpn::selected sites::the_homes
     # Otherwise the cause of a failure shows only after the last test.
     set -- --nocapture "$@"
     target=e2e memory=4096 processors=2 patience=7200

@@ -1,5 +1,8 @@
 //! Forwarding on a machine that nobody has prepared, and beside a firewall.
 
+#[path = "forwarding/long.rs"]
+mod long;
+
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};

@@ -4,12 +4,13 @@ use std::io::{ErrorKind, Read, Write, read_to_string};
 use std::net::TcpStream;
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::Cluster;
-use litek8s_lab::Role;
+use litek8s_compat::{Cluster, eventually};
+use litek8s_lab::{Member, Role};
 use serde_json::json;
 
 use super::{
-    CLOUD, HOME, NODE_1, START_TIMEOUT, await_served, get, home_and_cloud, service, web_template, workload,
+    CLOUD, HOME, NODE_1, REQUEST_TIMEOUT, START_TIMEOUT, await_served, get, home_and_cloud, service,
+    web_template, workload,
 };
 
 const VERDICTS: &str = r#"{.items[*].status.conditions[?(@.type=="litek8s.dev/Reachable")].reason}"#;
@@ -83,6 +84,18 @@ async fn a_cut_off_home_keeps_its_pods_and_a_dead_node_loses_them() -> Result<()
         let target = format!("{host}:80").parse()?;
         idle.push(cloud.run(|| TcpStream::connect_timeout(&target, START_TIMEOUT))??);
     }
+
+    // One more comes from outside the cluster, through a port of the cloud's node.
+    service(
+        &cluster,
+        "port",
+        "web",
+        json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}),
+    )?;
+    let (outside, port) = (cluster.lab.namespace(&Member::Outside)?, "192.0.2.250:30080".parse()?);
+    idle.push(eventually("the node port", || {
+        Ok(outside.run(|| TcpStream::connect_timeout(&port, REQUEST_TIMEOUT))??)
+    })?);
 
     cluster.lab.power_off(&NODE_1).await?;
     await_value(&cluster, HOME_NODES, VERDICTS, "Dead LeaseRenewed")?;

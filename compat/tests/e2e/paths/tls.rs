@@ -91,3 +91,31 @@ async fn an_http_proxy_is_enough() -> Result<()> {
     mesh.all_ask()?;
     cluster.passed()
 }
+
+mod long {
+    use litek8s_compat::within;
+    use litek8s_lab::Part;
+
+    use super::*;
+    use crate::homes::pod;
+
+    #[tokio::test]
+    async fn the_relay_leaves_a_dead_server_without_a_quorum() -> Result<()> {
+        let homes = vec![Home { nodes: 1, drops: Some(Part::Udp), ..Home::default() }];
+        let layout = Layout { servers: 3, servers_are_nodes: true, homes, ..Layout::default() };
+        let mut servers = vec![SERVER, Member::Peer(2), Member::Peer(3)];
+        let mesh = Mesh::up("pathdeadrelay", layout, &[&[ONE], servers.as_slice()].concat()).await?;
+        mesh.all_ask()?;
+        let relay = within(GUARD, "a relay over TLS", || {
+            let paths = mesh.says(&ONE, "paths")?;
+            let is_relay = |server: &Member| paths["peers"][server.to_string()]["kind"] == "tls";
+            servers.iter().position(is_relay).with_context(|| paths.to_string())
+        })?;
+        for dead in [servers.remove(relay), servers.remove(0)] {
+            mesh.cluster.lab.power_off(&dead).await?;
+        }
+        let url = format!("http://{}/", mesh.address(&servers[0])?);
+        within(GUARD, "an answer from the last server's pod", || mesh.cluster.ask(&pod(&ONE), &url, None))?;
+        mesh.cluster.passed()
+    }
+}

@@ -93,6 +93,29 @@ fn gateways_are_reached_on_the_lan(mesh: &Mesh) -> Result<()> {
     Ok(())
 }
 
+/// The VIP is on node-1, and its pod on node-2. The cluster must have a VipConfig.
+fn a_vip_is_reached_on_the_lan(mesh: &Mesh) -> Result<()> {
+    let kubectl = &mesh.cluster.kubectl;
+    let network = json!({
+        "apiVersion": "netwrangler.dev/v1", "kind": "VipNetwork", "metadata": {"name": "home"},
+        "spec": {"pool": ["10.99.0.50/32"], "nodeSelector": {"matchLabels": {"kubernetes.io/hostname": "node-1"}}},
+    });
+    kubectl.apply(&network.to_string())?;
+    kubectl.ok(&[
+        "expose",
+        "pod",
+        "node-2",
+        "--name=vip",
+        "--port=80",
+        "--type=LoadBalancer",
+        "--load-balancer-ip=10.99.0.50",
+    ])?;
+    let url = "http://10.99.0.50/client";
+    answers_on_the_lan(mesh, &HOME, url, &format!("{}0", subnet(mesh, &ONE)?))?;
+    kubectl.ok(&["annotate", "service/vip", "litek8s.dev/preserve-client-address=true"])?;
+    answers_on_the_lan(mesh, &HOME, url, "10.99.0.1")
+}
+
 #[tokio::test]
 async fn pods_are_routed_while_that_works_and_keep_their_connections() -> Result<()> {
     let mesh = neighbours("pathrouted").await?;
@@ -122,6 +145,7 @@ async fn pods_are_routed_while_that_works_and_keep_their_connections() -> Result
     preserve(cluster)?;
     answers_on_the_lan(&mesh, &HOME, &url, "10.99.0.1")?;
     gateways_are_reached_on_the_lan(&mesh)?;
+    a_vip_is_reached_on_the_lan(&mesh)?;
 
     cluster.lab.kill(Role::Agent, &ONE)?;
     mesh.dev(&["start", "node-1"])?;

@@ -79,8 +79,8 @@ impl Dialect {
                 chain.starts_with(LOG_CHAIN_PREFIX).then(|| vec![fixed::log(group, chain)])
             }
             Self::RoutedPorts if self.device(chain).is_some() => {
- Some(fixed::routed_port_rules(chain.rsplit('/').next()?.parse().ok()))
-}
+                Some(fixed::routed_port_rules(chain.rsplit('/').next()?.parse().ok()))
+            }
             Self::Ports | Self::RoutedPorts => fixed::port_rules(chain),
             Self::Forwarding => self.device(chain).map(|_| fixed::forwarding_rules()),
             Self::Exempting => Some(fixed::exempting_rules()),

@@ -89,7 +89,8 @@ fn outer_packets(own: &[(Family, IpNet)]) -> Vec<(&'static str, Chain)> {
         let port = [Match::protocol(protocol::UDP), Match::destination_port(PORT)];
         Rule::new([port.as_slice(), matches].concat(), statements.to_vec())
     };
-    let [mut prerouting, mut input, mut admitted, mut passing, mut output] = [(); 5].map(|()| Vec::<Rule>::new());
+    let [mut prerouting, mut input, mut admitted, mut passing, mut output] =
+        [(); 5].map(|()| Vec::<Rule>::new());
     let refuse = [Statement::Counter, DROP];
     let is_on_lane = || Match::is(Selector::Mark(LANE_TUNNEL_MARK), Datum::Mark(LANE_TUNNEL_MARK));
     for &(family, network) in own {
