@@ -117,7 +117,7 @@ impl Controller<'_> {
 
     fn follow(&mut self, status: &BackupConfigStatus, mut starts: BTreeMap<String, Start>) {
         let mut others = std::mem::take(&mut self.followers);
-        for job in status.tasks().filter_map(|task| task.job.as_ref()) {
+        for job in status.all_tasks().filter_map(|task| task.job.as_ref()) {
             let spawn =
                 || Follower::spawn(self.internal.api, job, starts.remove(&job.id), self.reports.clone());
             self.followers

@@ -124,9 +124,25 @@ impl BackupConfig {
         self.status.as_ref()?.conditions.iter().find(|condition| condition.type_ == type_)
     }
 
-    /// The state of the claim `NAMESPACE/NAME`.
+    /// The first repository that is in force. The spec names another one while a change is being tried, or has failed.
+    pub fn place(&self) -> Place {
+        self.status.as_ref().and_then(|status| status.in_force.clone()).unwrap_or_else(|| self.spec.place())
+    }
+
+    /// The second repository that is in force.
+    pub fn copy_place(&self) -> Option<Place> {
+        let wanted = &self.spec.copy.as_ref()?.place;
+        Some(self.copy_status().and_then(|status| status.in_force.as_ref()).unwrap_or(wanted).clone())
+    }
+
+    /// The status of the second repository.
+    pub fn copy_status(&self) -> Option<&BackupConfigStatus> {
+        self.status.as_ref()?.copy.as_deref()
+    }
+
+    /// The state of the claim `NAMESPACE/NAME`, in the repository that protects it [best](BackupConfigStatus::best).
     pub fn claim(&self, claim: &str) -> Option<&Task> {
-        self.status.as_ref()?.claims.get(claim)
+        self.status.as_ref()?.best(Some(claim)).map(|(_, task)| task)
     }
 
     /// Whether the server has seen the spec and the request, and every task has succeeded or failed since.

@@ -110,7 +110,7 @@ fn has_type(secret: &Object, name: &str) -> bool {
 /// The Secret of the BackupConfig.
 pub(super) fn backup_secret(view: &View) -> Option<&Arc<Object>> {
     let config = litek8s_workloads::backups::read_config(view)?;
-    view.get(&ObjectKey::new(secrets(), SECRET_NAMESPACE, &config.spec.secret_name))
+    view.get(&ObjectKey::new(secrets(), SECRET_NAMESPACE, &config.place().secret_name))
 }
 
 /// The SHA-256 of each value in that Secret which could encrypt the server's snapshot.

@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupConfig, BackupConfigSpec, BackupConfigStatus, Keep};
+use super::{BackupConfigSpec, Keep};
 
 /// Where a repository is, and how it is opened. A change of these settings is tried before it comes into force.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,15 +60,18 @@ impl BackupConfigSpec {
         }
     }
 
+    /// These settings, with the first repository at another place.
+    #[must_use]
+    pub fn at(&self, Place { repository, node, secret_name }: Place) -> Self {
+        Self { repository, node, secret_name, ..self.clone() }
+    }
+
     /// The settings of the second repository, in the form of the first one's.
     pub fn of_copy(&self) -> Option<Self> {
         let CopySpec { place, keep, upload_bytes_per_second, verify_bytes_per_day, append_only } =
             self.copy.clone()?;
-        let first = self.clone();
+        let first = self.at(place);
         Some(Self {
-            repository: place.repository,
-            node: place.node,
-            secret_name: place.secret_name,
             keep: keep.unwrap_or(first.keep),
             upload_bytes_per_second: upload_bytes_per_second.or(first.upload_bytes_per_second),
             verify_bytes_per_day: verify_bytes_per_day.or(first.verify_bytes_per_day),
@@ -76,23 +79,5 @@ impl BackupConfigSpec {
             copy: None,
             ..first
         })
-    }
-}
-
-impl BackupConfig {
-    /// The first repository that is in force. The spec names another one while a change is being tried, or has failed.
-    pub fn place(&self) -> Place {
-        self.status.as_ref().and_then(|status| status.in_force.clone()).unwrap_or_else(|| self.spec.place())
-    }
-
-    /// The second repository that is in force.
-    pub fn copy_place(&self) -> Option<Place> {
-        let wanted = &self.spec.copy.as_ref()?.place;
-        Some(self.copy_status().and_then(|status| status.in_force.as_ref()).unwrap_or(wanted).clone())
-    }
-
-    /// The status of the second repository.
-    pub fn copy_status(&self) -> Option<&BackupConfigStatus> {
-        self.status.as_ref()?.copy.as_deref()
     }
 }

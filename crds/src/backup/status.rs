@@ -1,5 +1,6 @@
 //! The status of a BackupConfig. It is all the state that the controller has, so a new leader continues from it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Not;
 
@@ -111,6 +112,27 @@ impl BackupConfigStatus {
         self.each().flat_map(|status| status.tasks().chain([&status.change]))
     }
 
+    /// The condition [`READY`](super::READY), if it is false.
+    pub fn why_closed(&self) -> Option<&Condition> {
+        self.conditions.iter().find(|it| it.type_ == super::READY && it.status == "False")
+    }
+
+    /// The task of the claim `NAMESPACE/NAME`, or with `None` that of the server.
+    pub fn task_of(&self, claim: Option<&str>) -> Option<&Task> {
+        claim.map_or(Some(&self.server), |claim| self.claims.get(claim))
+    }
+
+    /// That task in the repository whose last backup protects it best, with the status of that repository. The first
+    /// repository wins a tie.
+    pub fn best(&self, claim: Option<&str>) -> Option<(&Self, &Task)> {
+        let rank = |(status, task): &(&Self, &Task)| {
+            let state = status.state_of(task);
+            let time = task.last_backup.as_ref().map(|last| last.time.0.as_second());
+            Reverse((state == State::BackedUp, state == State::SameDisk, time))
+        };
+        self.each().filter_map(|status| Some((status, status.task_of(claim)?))).min_by_key(rank)
+    }
+
     /// The damage of the repository that was opened last.
     pub fn current_damage(&self) -> Option<&Damage> {
         self.damage.get(&self.repository_id)
@@ -133,14 +155,18 @@ impl BackupConfigStatus {
         }
     }
 
-    /// The claims in the state [`State::SameDisk`].
+    /// The claims whose [best](Self::best) backup is in the state [`State::SameDisk`].
     pub fn claims_on_same_disk(&self) -> impl Iterator<Item = &String> {
-        self.claims.iter().filter(|(_, task)| self.state_of(task) == State::SameDisk).map(|(claim, _)| claim)
+        self.claims.keys().filter(|claim| self.is_on_same_disk(Some(claim)))
+    }
+
+    fn is_on_same_disk(&self, claim: Option<&str>) -> bool {
+        self.best(claim).is_some_and(|(status, task)| status.state_of(task) == State::SameDisk)
     }
 
     /// Those claims, and [`Self::CLUSTER_STATE`] if the server is in that state too.
     pub fn all_on_same_disk(&self) -> impl Iterator<Item = &str> {
-        let server = (self.state_of(&self.server) == State::SameDisk).then_some(Self::CLUSTER_STATE);
+        let server = self.is_on_same_disk(None).then_some(Self::CLUSTER_STATE);
         self.claims_on_same_disk().map(String::as_str).chain(server)
     }
 }
@@ -211,6 +237,11 @@ impl Task {
         self.pending || self.job.is_some()
     }
 
+    /// Whether this task of the second repository has the backup `original` of the first, or a later one.
+    pub fn covers(&self, original: &Backup) -> bool {
+        self.last_backup.as_ref().is_some_and(|last| last.covers.as_ref() == Some(&original.snapshot))
+    }
+
     fn is_unused(&self) -> bool {
         *self == Self::default()
     }
@@ -237,6 +268,9 @@ pub struct Job {
     /// Whether the server's snapshot was taken without waiting for this job. It is taken again when the job succeeds.
     #[serde(skip_serializing_if = "Not::not")]
     pub overtaken: bool,
+    /// The IDs of the first repository's snapshots that this job copies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<String>,
 }
 
 /// A complete backup.
@@ -262,6 +296,9 @@ pub struct Backup {
     /// Whether a repair has found that it lacks data.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub damaged: bool,
+    /// In the second repository: the last snapshot of the first that this one is a copy of, or is newer than.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub covers: Option<String>,
 }
 
 impl Backup {
@@ -275,6 +312,7 @@ impl Backup {
             has_exclusions: false,
             on_same_disk: false,
             damaged: false,
+            covers: None,
         }
     }
 }

@@ -4,6 +4,7 @@
 //!
 //! - `NodeUnreachable`: The server cannot reach the node.
 //! - `Interrupted`: The job was interrupted, and is retried.
+//! - `CopyFailed`: Backups could not be copied to the second repository.
 
 use std::fmt::Display;
 
@@ -12,6 +13,7 @@ use litek8s_crds::backup::Failure;
 /// The longest message in the status, in bytes. With the limit on claims, it bounds the object.
 const MAX_MESSAGE: usize = 600;
 
+pub(crate) const COPY_FAILED: &str = "CopyFailed";
 pub(crate) const INTERRUPTED: &str = "Interrupted";
 pub(crate) const NODE_UNREACHABLE: &str = "NodeUnreachable";
 

@@ -7,6 +7,8 @@
 //! - `PartlyCovered`: The backups succeeded, but leave out PVCs that may have lasting data.
 //! - `Checked`, `AppendOnly`: The repository passed its last check, and with `AppendOnly` no backup is removed.
 
+mod both;
+
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use litek8s_crds::backup::{BACKED_UP, BackupConfigStatus, MAINTAINED, READY, State, Verification};
@@ -14,12 +16,13 @@ use litek8s_protocol::backup::{Reason, name_some};
 use litek8s_reconcile::condition::{status_of, transition_time};
 
 use crate::backups::cause::Cause;
+pub(crate) use both::join;
 
 /// Whether a condition holds, if that is known, and why.
 type Verdict = (Option<bool>, Cause);
 
 /// What the conditions depend on, apart from the status.
-pub(crate) struct Inputs {
+pub(crate) struct Inputs<'a> {
     /// Why the repository cannot be opened.
     pub(crate) obstacle: Option<Cause>,
     /// The claims that can be backed up, including those that do not fit into the status.
@@ -27,10 +30,12 @@ pub(crate) struct Inputs {
     /// The claims whose type of volume cannot be backed up.
     pub(crate) unsupported: usize,
     pub(crate) is_append_only: bool,
+    /// The status of the second repository, if this is the first.
+    pub(crate) second: Option<&'a BackupConfigStatus>,
 }
 
 /// Also sets the state of each task, and the count of claims.
-pub(crate) fn update(status: &mut BackupConfigStatus, inputs: &Inputs, now: Timestamp) {
+pub(crate) fn update(status: &mut BackupConfigStatus, inputs: &Inputs<'_>, now: Timestamp) {
     let closed = inputs.obstacle.clone().or_else(|| status.repository.failure.as_ref().map(Cause::of));
     let closed = closed.map(|cause| (Some(false), cause));
     let verdicts = [
@@ -38,25 +43,36 @@ pub(crate) fn update(status: &mut BackupConfigStatus, inputs: &Inputs, now: Time
         (BACKED_UP, closed.unwrap_or_else(|| backed_up(status, inputs))),
         (MAINTAINED, maintained(status, inputs.is_append_only)),
     ];
-    let condition = |(type_, (holds, Cause { reason, message })): (&str, Verdict)| {
-        let holds = holds.map_or("Unknown", status_of);
-        let before = status.conditions.iter().find(|it| it.type_ == type_);
-        let before = before.map(|it| (it.status.as_str(), it.last_transition_time.0));
-        Condition {
-            type_: type_.to_owned(),
-            status: holds.to_owned(),
-            last_transition_time: Time(transition_time(before, holds, now)),
-            observed_generation: status.observed_generation,
-            reason,
-            message,
-        }
-    };
-    status.conditions = verdicts.map(condition).into();
+    let before = std::mem::take(&mut status.conditions);
+    let own = verdicts.map(|it| condition(it, &before, status.observed_generation, now));
+    // `join` replaces the other conditions, and needs their times.
+    let others = before.into_iter().filter(|it| own.iter().all(|own| own.type_ != it.type_));
+    status.conditions = own.iter().cloned().chain(others).collect();
     let states: Vec<State> = status.claims.values().map(|task| status.state_of(task)).collect();
     let saved = states.iter().filter(|state| **state == State::BackedUp).count();
     status.claims_backed_up = format!("{saved}/{}", inputs.claims + inputs.unsupported);
     status.claims.values_mut().zip(states).for_each(|(task, state)| task.state = Some(state));
     status.server.state = Some(status.state_of(&status.server));
+}
+
+fn condition(
+    verdict: (&str, Verdict),
+    before: &[Condition],
+    generation: Option<i64>,
+    now: Timestamp,
+) -> Condition {
+    let (type_, (holds, Cause { reason, message })) = verdict;
+    let holds = holds.map_or("Unknown", status_of);
+    let before = before.iter().find(|it| it.type_ == type_);
+    let before = before.map(|it| (it.status.as_str(), it.last_transition_time.0));
+    Condition {
+        type_: type_.to_owned(),
+        status: holds.to_owned(),
+        last_transition_time: Time(transition_time(before, holds, now)),
+        observed_generation: generation,
+        reason,
+        message,
+    }
 }
 
 fn ready(status: &BackupConfigStatus) -> Verdict {
@@ -66,7 +82,7 @@ fn ready(status: &BackupConfigStatus) -> Verdict {
     (Some(true), Cause::new("Opened", "the repository was opened at the last attempt"))
 }
 
-fn backed_up(status: &BackupConfigStatus, inputs: &Inputs) -> Verdict {
+fn backed_up(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Verdict {
     let claims = inputs.claims;
     if let Some(damage) = status.current_damage().filter(|damage| damage.affects_new_backups()) {
         let message = format!("backups may not restore, new ones included: {}", damage.message);
@@ -112,9 +128,16 @@ fn backed_up(status: &BackupConfigStatus, inputs: &Inputs) -> Verdict {
 
 /// Every claim that can be backed up has a backup. That may not be all claims, and it may not protect them. The condition
 /// holds nevertheless, because scripts wait for it to know that a run has succeeded, and alerts take `False` for a failure.
-fn coverage(status: &BackupConfigStatus, inputs: &Inputs) -> Cause {
+fn coverage(status: &BackupConfigStatus, inputs: &Inputs<'_>) -> Cause {
     let Inputs { claims, unsupported, .. } = inputs;
-    let exposed = name_some(&status.all_on_same_disk().map(str::to_owned).collect());
+    let is_copied_elsewhere = |name: &str| {
+        let claim = Some(name).filter(|name| *name != BackupConfigStatus::CLUSTER_STATE);
+        inputs
+            .second
+            .is_some_and(|it| it.task_of(claim).is_some_and(|task| it.state_of(task) == State::BackedUp))
+    };
+    let exposed = status.all_on_same_disk().filter(|name| !is_copied_elsewhere(name));
+    let exposed = name_some(&exposed.map(str::to_owned).collect());
     if !exposed.is_empty() {
         let message = format!(
             "the backups have succeeded, but do not protect {exposed} from a disk failure, because the repository \

@@ -1,10 +1,13 @@
-//! One decision: takes in what has changed and what jobs have reported, finds what is due, and starts what may start.
+//! The decision on one repository: takes in what has changed and what jobs have reported, finds what is due, and starts what may start.
 
+mod change;
+mod copying;
 mod damage;
 mod due;
 mod maintenance;
 mod obstacles;
 mod reports;
+mod stand_in;
 mod start;
 mod turns;
 mod verification;
@@ -12,19 +15,21 @@ mod verification;
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use litek8s_crds::backup::{BackupConfig, BackupConfigStatus, NotCovered, SECRET_NAMESPACE, Task};
+use litek8s_crds::backup::{BackupConfig, BackupConfigSpec, BackupConfigStatus, NotCovered, Task};
 use litek8s_protocol::backup::{Job, Outcome, Progress};
 use litek8s_store::{ObjectKey, View};
 
 use crate::backups::cause::Cause;
-use crate::backups::facts::{self, Claim, Node};
-use crate::backups::settings::{self, Settings};
+use crate::backups::facts::{self, Claim, Facts, Node};
+use crate::backups::settings::Settings;
 use crate::backups::{conditions, config_key};
 
 /// The most claims in the status. More would make the object too large when all of them fail.
 pub(crate) const MAX_CLAIMS: usize = 1000;
 /// The most claims that the status lists as not covered.
 const MAX_NOT_COVERED: usize = 500;
+/// With two repositories, the most claims whose failures have a whole message in each.
+const MAX_EXPLAINED: usize = 100;
 /// The longest time between two decisions. Timers of the wall clock go wrong when it is set.
 const RESYNC: SignedDuration = SignedDuration::from_mins(1);
 
@@ -70,32 +75,63 @@ pub struct Event {
     pub message: String,
 }
 
-/// Decides on the BackupConfig of `view`, if it has one. `reports` are by the ID of their job.
-pub fn decide(view: &View, reports: &BTreeMap<String, Report>, now: Timestamp) -> Option<Decision> {
-    let mut config = facts::read_config(view)?;
-    let (claims, not_covered) = facts::claims(view);
-    // The status stores whole seconds.
-    let now = Timestamp::from_second(now.as_second()).ok()?;
-    let secret = view.get(&facts::core_key("secrets", SECRET_NAMESPACE, &config.spec.secret_name));
-    let settings = facts::unconfirmed_restore(view, &config)
-        .map_or_else(|| Settings::read(&config.spec, secret.map(|it| &**it), now), Err);
+/// The status of the other repository, if there are two.
+#[derive(Clone, Copy)]
+pub(crate) enum Other<'a> {
+    None,
+    /// As this decision has left it.
+    First(&'a BackupConfigStatus),
+    /// As the previous decision has left it.
+    Second(&'a BackupConfigStatus),
+}
+
+/// Decides on the repository that `spec` names, and that `status` describes.
+pub(crate) fn decide_one(
+    facts: &Facts<'_>,
+    spec: &BackupConfigSpec,
+    status: BackupConfigStatus,
+    other: Other<'_>,
+    reports: &BTreeMap<String, Report>,
+) -> Decision {
+    let (first, second) = match other {
+        Other::None => (None, None),
+        Other::First(first) => (Some(first), None),
+        Other::Second(second) => (None, Some(second)),
+    };
+    let read = |spec: &BackupConfigSpec| {
+        let first = first.and_then(|first| first.in_force.clone()).unwrap_or_else(|| spec.place());
+        let unconfirmed = facts.unconfirmed_restore.clone();
+        unconfirmed.map_or_else(|| Settings::read(facts.view, spec, &first, facts.now), Err)
+    };
+    let wanted = read(spec);
     let mut pass = Pass {
-        status: config.status.take().unwrap_or_default(),
-        view,
-        config: &config,
-        settings: &settings,
-        cluster: &facts::cluster_id(view)?,
-        timeline: facts::timeline(view),
-        claims: &claims,
-        nodes: &facts::nodes(view),
-        now,
+        view: facts.view,
+        config: &facts.config,
+        spec,
+        settings: &wanted,
+        first,
+        second,
+        cluster: &facts.cluster,
+        timeline: facts.timeline,
+        claims: &facts.claims,
+        nodes: &facts.nodes,
+        now: facts.now,
+        status,
         starts: BTreeMap::new(),
         events: Vec::new(),
     };
-    pass.follow_location();
+    pass.follow_change(reports);
+
+    let place = pass.status.in_force.clone().unwrap_or_else(|| spec.place());
+    let secret_version = facts::secret(facts.view, &place).map(|it| it.revision.to_string());
+    let spec = spec.at(place);
+    let settings = read(&spec);
+    let mut pass = Pass { spec: &spec, settings: &settings, ..pass };
     pass.follow_claims();
-    pass.list_not_covered(&not_covered);
-    pass.follow_settings(secret.map(|it| it.revision.to_string()).unwrap_or_default());
+    if first.is_none() {
+        pass.list_not_covered(&facts.not_covered);
+    }
+    pass.follow_settings(secret_version.unwrap_or_default());
     pass.follow_verification();
     pass.take_damage_report();
     pass.take_reports(reports);
@@ -103,9 +139,11 @@ pub fn decide(view: &View, reports: &BTreeMap<String, Report>, now: Timestamp) -
     pass.begin_requested_run();
     pass.begin_scheduled_run();
     pass.begin_retries();
+    pass.leave_to_first();
+    pass.begin_copying();
     pass.apply_obstacles();
     pass.start_jobs();
-    Some(pass.finish(not_covered.values().filter(|it| it.is_at_risk()).count()))
+    pass.finish(facts.unsupported())
 }
 
 /// The name of a task.
@@ -114,14 +152,37 @@ enum Part {
     Repository,
     Claim(String),
     Server,
+    Copying,
     Maintenance,
+    /// The trial of new settings, which belongs to no run.
+    Change,
+}
+
+impl Part {
+    fn of<'s>(&self, status: &'s BackupConfigStatus) -> Option<&'s Task> {
+        match self {
+            Self::Repository => Some(&status.repository),
+            Self::Claim(claim) => status.claims.get(claim),
+            Self::Server => Some(&status.server),
+            Self::Copying => Some(&status.copying),
+            Self::Maintenance => Some(&status.maintenance),
+            Self::Change => Some(&status.change),
+        }
+    }
 }
 
 /// The facts of a decision, and its result so far.
 struct Pass<'a> {
     view: &'a View,
+    /// Only its metadata is read.
     config: &'a BackupConfig,
+    /// The settings of this repository.
+    spec: &'a BackupConfigSpec,
     settings: &'a Result<Settings, Cause>,
+    /// The status of the first repository, if this is the second.
+    first: Option<&'a BackupConfigStatus>,
+    /// The status of the second repository, if this is the first.
+    second: Option<&'a BackupConfigStatus>,
     cluster: &'a str,
     timeline: u64,
     claims: &'a BTreeMap<String, Claim>,
@@ -132,11 +193,17 @@ struct Pass<'a> {
     events: Vec<Event>,
 }
 
-impl Pass<'_> {
+impl<'a> Pass<'a> {
     /// In the order of a run.
     fn parts(&self) -> Vec<Part> {
         let claims = self.status.claims.keys().cloned().map(Part::Claim);
-        [Part::Repository].into_iter().chain(claims).chain([Part::Server, Part::Maintenance]).collect()
+        let copying = self.first.map(|_| Part::Copying);
+        let last = [Part::Server].into_iter().chain(copying).chain([Part::Maintenance]);
+        [Part::Repository].into_iter().chain(claims).chain(last).collect()
+    }
+
+    fn annotation(&self, key: &str) -> Option<&'a String> {
+        self.config.metadata.annotations.as_ref()?.get(key)
     }
 
     fn task(&mut self, part: &Part) -> &mut Task {
@@ -144,18 +211,9 @@ impl Pass<'_> {
             Part::Repository => &mut self.status.repository,
             Part::Claim(claim) => self.status.claims.entry(claim.clone()).or_default(),
             Part::Server => &mut self.status.server,
+            Part::Copying => &mut self.status.copying,
             Part::Maintenance => &mut self.status.maintenance,
-        }
-    }
-
-    /// Nothing that is known of one repository holds for another. Damage is kept by ID, so it follows a repository that moves.
-    fn follow_location(&mut self) {
-        let location = settings::location(&self.config.spec);
-        if self.status.location != location {
-            let before = std::mem::take(&mut self.status);
-            (self.status.location, self.status.request) = (location, before.request);
-            (self.status.damage, self.status.damage_report) = (before.damage, before.damage_report);
-            self.status.verification.check_report = before.verification.check_report;
+            Part::Change => &mut self.status.change,
         }
     }
 
@@ -205,22 +263,35 @@ impl Pass<'_> {
                 let (namespace, name) = claim.split_once('/').unwrap_or_default();
                 facts::core_key("persistentvolumeclaims", namespace, name)
             }
-            Part::Repository | Part::Server | Part::Maintenance => config_key(),
+            Part::Repository | Part::Server | Part::Copying | Part::Maintenance | Part::Change => {
+                config_key()
+            }
         };
+        let message = if self.first.is_some() { format!("second repository: {message}") } else { message };
         self.events.push(Event { about, type_, reason, message });
+    }
+
+    /// With two repositories, the failures of all claims would make the object too large.
+    fn shorten_messages(&mut self) {
+        if self.first.or(self.second).is_some() {
+            let failures = self.status.claims.values_mut().filter_map(|task| task.failure.as_mut());
+            failures.skip(MAX_EXPLAINED).for_each(|failure| failure.message.clone_from(&failure.reason));
+        }
     }
 
     /// `unsupported` counts the claims whose type of volume cannot be backed up.
     fn finish(mut self, unsupported: usize) -> Decision {
+        self.shorten_messages();
         let obstacle = self.obstacle(&Part::Repository);
         let inputs = conditions::Inputs {
             obstacle,
             claims: self.claims.len(),
             unsupported,
             is_append_only: self.is_append_only(),
+            second: self.second,
         };
         conditions::update(&mut self.status, &inputs, self.now);
-        let retries = self.status.tasks().filter_map(|task| task.failure.as_ref()?.retry_time.as_ref());
+        let retries = self.status.all_tasks().filter_map(|task| task.failure.as_ref()?.retry_time.as_ref());
         let timers =
             retries.chain(&self.status.next_schedule_time).map(|time| time.0).chain(self.slow_times());
         let requeue_at = timers.filter(|time| *time > self.now).fold(self.now + RESYNC, Timestamp::min);

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use litek8s_crds::backup::{self, BackupConfig, NotCovered};
+use jiff::Timestamp;
+use litek8s_crds::backup::{self, BackupConfig, NotCovered, Place};
 use litek8s_protocol::backup::{Exclusions, Failure, timeline};
 use litek8s_protocol::local_path::inventory::{Generation, Inventory};
 use litek8s_protocol::local_path::{CREATED, transfer};
@@ -13,6 +14,48 @@ use serde_json::Value;
 use crate::backups::cause::Cause;
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+
+/// What one decision reads, for all repositories.
+pub(crate) struct Facts<'a> {
+    pub(crate) view: &'a View,
+    pub(crate) config: BackupConfig,
+    pub(crate) cluster: String,
+    pub(crate) timeline: u64,
+    pub(crate) unconfirmed_restore: Option<Cause>,
+    pub(crate) claims: BTreeMap<String, Claim>,
+    pub(crate) not_covered: BTreeMap<String, NotCovered>,
+    pub(crate) nodes: BTreeMap<String, Node>,
+    /// In whole seconds, as the status stores it.
+    pub(crate) now: Timestamp,
+}
+
+impl<'a> Facts<'a> {
+    /// `None` without a BackupConfig.
+    pub(crate) fn read(view: &'a View, now: Timestamp) -> Option<Self> {
+        let config = read_config(view)?;
+        let (claims, not_covered) = claims(view);
+        Some(Self {
+            view,
+            cluster: cluster_id(view)?,
+            timeline: timeline(view),
+            unconfirmed_restore: unconfirmed_restore(view, &config),
+            config,
+            claims,
+            not_covered,
+            nodes: nodes(view),
+            now: Timestamp::from_second(now.as_second()).ok()?,
+        })
+    }
+
+    /// How many claims have a type of volume that cannot be backed up.
+    pub(crate) fn unsupported(&self) -> usize {
+        self.not_covered.values().filter(|it| it.is_at_risk()).count()
+    }
+}
+
+pub(crate) fn secret<'v>(view: &'v View, place: &Place) -> Option<&'v Object> {
+    view.get(&core_key("secrets", backup::SECRET_NAMESPACE, &place.secret_name)).map(|it| &**it)
+}
 
 /// The key of the one BackupConfig.
 pub fn config_key() -> ObjectKey {
@@ -127,7 +170,7 @@ pub(crate) struct Node {
     pub(crate) inventory: Inventory,
 }
 
-pub(crate) fn nodes(view: &View) -> BTreeMap<String, Node> {
+fn nodes(view: &View) -> BTreeMap<String, Node> {
     let read = |object: &Object| {
         let node = json(object);
         Node {
@@ -141,12 +184,12 @@ pub(crate) fn nodes(view: &View) -> BTreeMap<String, Node> {
 }
 
 /// What tells this cluster's snapshots from those of others. It outlasts a restore.
-pub(crate) fn cluster_id(view: &View) -> Option<String> {
+fn cluster_id(view: &View) -> Option<String> {
     Some(view.get(&core_key("namespaces", "", "kube-system"))?.meta.uid.clone())
 }
 
 /// Why no job may start, if the cluster was restored and its owner has not confirmed that yet.
-pub(crate) fn unconfirmed_restore(view: &View, config: &BackupConfig) -> Option<Cause> {
+fn unconfirmed_restore(view: &View, config: &BackupConfig) -> Option<Cause> {
     let namespace = json(view.get(&core_key("namespaces", "", "kube-system"))?);
     let restored = namespace["metadata"]["annotations"][timeline::UNCONFIRMED].as_str();
     let last_run = config.status.as_ref().and_then(|status| Some(status.last_schedule_time.as_ref()?.0));
@@ -155,7 +198,7 @@ pub(crate) fn unconfirmed_restore(view: &View, config: &BackupConfig) -> Option<
     timeline::is_unconfirmed(restored, last_run).then(|| Cause::new(backup::UNCONFIRMED, message))
 }
 
-pub(crate) fn timeline(view: &View) -> u64 {
+fn timeline(view: &View) -> u64 {
     let namespace =
         view.get(&core_key("namespaces", "", "kube-system")).map(|it| json(it)).unwrap_or_default();
     timeline::parse(namespace["metadata"]["annotations"][timeline::ANNOTATION].as_str())

@@ -10,11 +10,13 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use litek8s_crds::backup::{BackupConfigSpec, PASSWORD_KEY, SECRET_NAMESPACE, SNAPSHOT_PASSPHRASE_KEY};
+use litek8s_crds::backup::{
+    BackupConfigSpec, PASSWORD_KEY, Place, SECRET_NAMESPACE, SNAPSHOT_PASSPHRASE_KEY,
+};
 use litek8s_machinery::cron::{self, Schedule};
 use litek8s_podspec::quantity;
 use litek8s_protocol::backup::{Reason, Repository};
-use litek8s_store::Object;
+use litek8s_store::{Object, View};
 
 use crate::backups::cause::Cause;
 use crate::backups::facts;
@@ -34,30 +36,24 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// The passphrase is always in the Secret of the `first` repository, because both store the same snapshots.
     pub(crate) fn read(
+        view: &View,
         spec: &BackupConfigSpec,
-        secret: Option<&Object>,
+        first: &Place,
         now: Timestamp,
     ) -> Result<Self, Cause> {
         let (schedule, zone) = schedule(spec, now)?;
         let upload_limit =
             bytes("uploadBytesPerSecond", spec.upload_bytes_per_second.as_ref(), MIN_UPLOAD_LIMIT)?;
         let verify_bytes_per_day = bytes("verifyBytesPerDay", spec.verify_bytes_per_day.as_ref(), 0)?;
-        let name = &spec.secret_name;
-        let data = secret.map(data).ok_or_else(|| {
-            let create = format!("kubectl -n {SECRET_NAMESPACE} create secret generic {name}");
-            let keys =
-                format!("--from-file={PASSWORD_KEY}=FILE --from-file={SNAPSHOT_PASSPHRASE_KEY}=OTHER_FILE");
-            let message = format!("the Secret does not exist: create it with `{create} {keys}`");
-            Cause::new("SecretMissing", message)
-        })?;
-        let invalid =
-            |why: &str| Cause::new(Reason::InvalidConfig, format!("Secret {SECRET_NAMESPACE}/{name}: {why}"));
-        let repository = Repository::new(&spec.repository, spec.node.as_deref(), &data)
-            .map_err(|failure| invalid(&failure.message))?;
-        let password = repository.get(PASSWORD_KEY).unwrap_or_default().as_bytes();
-        let is_own = |text: &&Vec<u8>| ![&b""[..], password.trim_ascii()].contains(&text.trim_ascii());
-        let passphrase = data.get(SNAPSHOT_PASSPHRASE_KEY).filter(is_own).cloned();
+        let repository = repository(view, &spec.place())?;
+        let mut data = facts::secret(view, first).map(data).unwrap_or_default();
+        let passphrase = data.remove(SNAPSHOT_PASSPHRASE_KEY).filter(|text| {
+            let own = repository.get(PASSWORD_KEY).unwrap_or_default().as_bytes();
+            let passwords = [&b""[..], own, data.get(PASSWORD_KEY).map_or(own, Vec::as_slice)];
+            passwords.iter().all(|password| password.trim_ascii() != text.trim_ascii())
+        });
         Ok(Self { repository, passphrase, schedule, zone, upload_limit, verify_bytes_per_day })
     }
 }
@@ -82,12 +78,19 @@ fn bytes(field: &str, value: Option<&Quantity>, least: u64) -> Result<Option<u64
     })
 }
 
-/// The repository's name in the status. Folders of one path on two nodes are two repositories.
-pub(crate) fn location(spec: &BackupConfigSpec) -> String {
-    match spec.node.as_ref().filter(|_| spec.repository.starts_with('/')) {
-        Some(node) => format!("{node}:{}", spec.repository),
-        None => spec.repository.clone(),
-    }
+/// The repository at `place`, with the credentials of its Secret.
+pub(crate) fn repository(view: &View, place: &Place) -> Result<Repository, Cause> {
+    let name = &place.secret_name;
+    let data = facts::secret(view, place).map(data).ok_or_else(|| {
+        let create = format!("kubectl -n {SECRET_NAMESPACE} create secret generic {name}");
+        let keys =
+            format!("--from-file={PASSWORD_KEY}=FILE --from-file={SNAPSHOT_PASSPHRASE_KEY}=OTHER_FILE");
+        let message = format!("the Secret does not exist: create it with `{create} {keys}`");
+        Cause::new("SecretMissing", message)
+    })?;
+    Repository::new(&place.repository, place.node.as_deref(), &data).map_err(|failure| {
+        Cause::new(Reason::InvalidConfig, format!("Secret {SECRET_NAMESPACE}/{name}: {failure}"))
+    })
 }
 
 fn data(secret: &Object) -> BTreeMap<String, Vec<u8>> {

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use litek8s_crds::backup::{State, Task};
+use litek8s_crds::backup::{BackupConfigStatus, State, Task};
 use litek8s_store::View;
 
 use crate::backups::{facts, settings};
+
+/// A task in the repository that protects it best.
+type Best<'a> = (&'a BackupConfigStatus, &'a Task);
 
 /// The state of backups at one revision.
 #[derive(Debug)]
@@ -38,14 +41,19 @@ impl Summary {
             earlier.map(|(time, _)| time)
         });
         let status = config.and_then(|config| config.status).unwrap_or_default();
-        let last = |task: &Task| task.last_backup.as_ref().map(|backup| backup.time.0);
-        let protecting = |task: &Task| last(task).filter(|_| status.state_of(task) != State::SameDisk);
+        let protecting = |(holder, task): Best<'_>| {
+            task.last_backup
+                .as_ref()
+                .filter(|_| holder.state_of(task) != State::SameDisk)
+                .map(|last| last.time.0)
+        };
         let (claims, not_covered) = facts::claims(view);
         let tasks = claims.iter().map(|(name, claim)| {
-            (name.clone(), status.claims.get(name).filter(|task| task.volume == claim.volume))
+            (name.clone(), status.best(Some(name)).filter(|(_, task)| task.volume == claim.volume))
         });
-        let verified = |task: &Task| task.verified.as_ref().map(|verified| verified.time.0);
-        let state = |task: Option<&Task>| task.map_or(State::NoBackup, |task| status.state_of(task));
+        let verified = |(_, task): Best<'_>| task.verified.as_ref().map(|verified| verified.time.0);
+        let state =
+            |best: Option<Best<'_>>| best.map_or(State::NoBackup, |(holder, task)| holder.state_of(task));
         let states = tasks.clone().map(|(name, task)| (name, format!("{:?}", state(task))));
         Self {
             states: states
@@ -53,9 +61,9 @@ impl Summary {
                 .collect(),
             verified: tasks.clone().map(|(name, task)| (name, task.and_then(verified))).collect(),
             claims: tasks.map(|(name, task)| (name, task.and_then(protecting))).collect(),
-            server: protecting(&status.server),
+            server: status.best(None).and_then(protecting),
             overdue_before,
-            conditions: status.conditions,
+            conditions: status.conditions.clone(),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The controller against a store in memory, with a model of the nodes and the repository, in virtual time. Nothing but the
 //! stored status passes from one decision to the next, so each could be that of a new leader.
 
+mod changes;
+mod copies;
 mod damage;
 mod failures;
 mod restored;
@@ -29,9 +31,11 @@ struct World {
     now: Timestamp,
     repository: Option<Vec<Snapshot>>,
     repository_id: &'static str,
+    /// By name: the repositories whose location has `NAME.test`. Every other location is `repository`.
+    others: BTreeMap<String, Vec<Snapshot>>,
     /// Of the repository, in bytes.
     size: u64,
-    /// Each job that was started, as `NODE TASK`.
+    /// Each job that was started, as `NODE TASK`, and with `@NAME` for one of the `others`.
     log: Vec<String>,
     events: Vec<Event>,
     /// By ID: its line of the log, and when it ends.
@@ -58,6 +62,7 @@ impl World {
             now: "2026-06-01T12:00:00Z".parse().unwrap(),
             repository: None,
             repository_id: "r1",
+            others: BTreeMap::new(),
             size: 1000,
             log: Vec::new(),
             events: Vec::new(),
@@ -180,12 +185,16 @@ impl World {
         let reports = reports.collect();
         let mut decision = decide(&self.store.view(), &reports, self.now).unwrap();
         self.events.append(&mut decision.events);
-        let jobs: Vec<_> = decision.status.tasks().filter_map(|task| task.job.as_ref()).collect();
-        assert!(decision.status.maintenance.job.is_none() || jobs.len() == 1, "maintenance runs alone");
+        for status in decision.status.each() {
+            let jobs = status.tasks().filter(|task| task.job.is_some()).count();
+            assert!(status.maintenance.job.is_none() || jobs == 1, "maintenance runs alone");
+        }
+        let jobs: Vec<_> = decision.status.all_tasks().filter_map(|task| task.job.as_ref()).collect();
         self.running.retain(|id, _| jobs.iter().any(|job| job.id == *id));
         for job in jobs {
             let Some(start) = decision.starts.remove(&job.id) else { continue };
-            let line = format!("{} {}", job.node, describe(&start.job.task));
+            let name = other_name(&start.job).map(|name| format!(" @{name}")).unwrap_or_default();
+            let line = format!("{} {}{name}", job.node, describe(&start.job.task));
             let duration = self.slow.filter(|slow| line.contains(slow.0)).map_or("1s", |slow| slow.1);
             self.running.insert(job.id.clone(), (line.clone(), start.job, self.now + span(duration)));
             self.log.push(line);
@@ -198,17 +207,40 @@ impl World {
         None
     }
 
-    fn execute(&mut self, line: &str, Job { task, known_id, .. }: Job) -> Result<Outcome, Cause> {
+    fn execute(&mut self, line: &str, job: Job) -> Result<Outcome, Cause> {
+        let Some(name) = other_name(&job).map(str::to_owned) else {
+            return self.execute_here(line, job, None);
+        };
+        let first = std::mem::replace(&mut self.repository, self.others.remove(&name));
+        let first_id = std::mem::replace(&mut self.repository_id, format!("{name:0>64}").leak());
+        let outcome = self.execute_here(line, job, first.as_deref());
+        self.others.extend(std::mem::replace(&mut self.repository, first).map(|snapshots| (name, snapshots)));
+        self.repository_id = first_id;
+        outcome
+    }
+
+    fn execute_here(&mut self, line: &str, job: Job, first: Option<&[Snapshot]>) -> Result<Outcome, Cause> {
+        let Job { task, known_id, source, .. } = job;
         if let Some((_, cause)) = self.fault.as_ref().filter(|fault| line.contains(fault.0)) {
             return Err(cause.clone());
         }
-        if task == (Task::Open { init: true }) {
+        if matches!(task, Task::Open { init: true } | Task::Try) {
             self.repository.get_or_insert_default();
         }
         let snapshots = self.repository.as_mut().ok_or(Cause::new(Reason::NotFound, "no config file"))?;
         let mut outcome = Outcome::default();
+        if let Task::Copy { ids } = &task {
+            let source = first.filter(|_| source.is_some()).ok_or(Cause::new(Reason::Failed, "no source"))?;
+            for snapshot in source.iter().filter(|it| ids.iter().any(|id| it.id.starts_with(id))) {
+                let copy = Snapshot { id: snapshot.id.replacen('0', "c", 1), ..snapshot.clone() };
+                snapshots.extend((!snapshots.contains(&copy)).then_some(copy));
+            }
+            outcome.source_snapshots = source.to_vec();
+        }
         (outcome.repository_id, outcome.snapshots) = (self.repository_id.to_owned(), snapshots.clone());
-        outcome.snapshots.retain(|_| known_id.as_deref() != Some(self.repository_id));
+        outcome.snapshots.retain(|_| {
+            !matches!(task, Task::Open { .. }) || known_id.as_deref() != Some(self.repository_id)
+        });
         outcome.snapshots.sort_by_key(|it| it.time.0);
         if let Task::Forget { ids, .. } = task {
             snapshots.retain(|it| !ids.contains(&it.id));
@@ -241,7 +273,8 @@ impl World {
         let mut saved =
             Saved::new(tags.claim.clone(), format!("{:08}", self.snapshots_made), Time(self.now), 1);
         saved.on_same_disk = self.on_same_disk == Some(tags.volume.as_str());
-        let snapshot = Snapshot::new(saved.snapshot.repeat(8), Time(self.now), tags);
+        let tree = saved.snapshot.clone();
+        let snapshot = Snapshot { tree, ..Snapshot::new(saved.snapshot.repeat(8), Time(self.now), tags) };
         self.repository.as_mut().unwrap().push(snapshot);
         saved
     }
@@ -254,12 +287,17 @@ impl World {
     }
 }
 
-#[allow(clippy::wildcard_enum_match_arm, reason = "the leader starts no other task")]
+fn other_name(job: &Job) -> Option<&str> {
+    job.repository.location.split_once(".test")?.0.rsplit('/').next()
+}
+
 fn describe(task: &Task) -> String {
     match task {
         Task::Open { init } => (if *init { "open or init" } else { "open" }).to_owned(),
         Task::Backup(backup) => backup.claims.iter().map(|it| &*it.volume).collect::<Vec<_>>().join("+"),
         Task::StoreServer { .. } => "server".to_owned(),
+        Task::Try => "try".to_owned(),
+        Task::Copy { ids } => format!("copy {}", ids.len()),
         Task::Measure => "measure".to_owned(),
         Task::Check { read_data } => {
             read_data.as_ref().map_or("check".to_owned(), |part| format!("check {part}"))
@@ -268,7 +306,7 @@ fn describe(task: &Task) -> String {
             repair.read_data.as_ref().map_or("repair".to_owned(), |part| format!("repair {part}"))
         }
         Task::Forget { prune, .. } => (if *prune { "prune" } else { "forget" }).to_owned(),
-        other => panic!("{other:?}"),
+        Task::Restore(_) => panic!("the leader restores nothing"),
     }
 }
 

@@ -24,17 +24,23 @@ impl Pass<'_> {
     /// Takes in what a command has found. The repair waits for the next run: the owner may be in the middle of a restore,
     /// and a backup at that moment would make the broken state the newest one.
     pub(super) fn take_damage_report(&mut self) {
-        let annotations = self.config.metadata.annotations.as_ref();
-        let Some(report) = annotations.and_then(|it| it.get(ANNOTATION_DAMAGE_REPORT)) else { return };
+        let Some(report) = self.annotation(ANNOTATION_DAMAGE_REPORT) else { return };
         let (word, rest) = report.split_once(' ').unwrap_or((report, ""));
         let (repository, message) = match rest.split_once(' ') {
             Some((id, message)) if id.len() == ID_DIGITS => (id.to_owned(), message),
-            Some(_) | None => (self.status.repository_id.clone(), rest),
+            Some(_) | None => (self.first.unwrap_or(&self.status).repository_id.clone(), rest),
         };
         if word == self.status.damage_report || repository.is_empty() {
             return;
         }
         word.clone_into(&mut self.status.damage_report);
+        let is_of_other = match self.first {
+            Some(_) => repository != self.status.repository_id,
+            None => self.second.is_some_and(|second| second.repository_id == repository),
+        };
+        if is_of_other {
+            return;
+        }
         // A running job may have read the data before it was damaged, and must not go on to remove backups.
         if repository == self.status.repository_id {
             self.cancel_job(&Part::Maintenance);

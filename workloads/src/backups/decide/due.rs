@@ -23,7 +23,7 @@ impl Pass<'_> {
         (status.observed_generation, status.observed_secret_version) = (generation, secret_version);
         // Other credentials may be allowed to delete.
         status.deletion_refused_time = None;
-        if self.config.spec.suspend {
+        if self.spec.suspend {
             return;
         }
         // A lower `keep` makes room in a full repository.
@@ -38,7 +38,7 @@ impl Pass<'_> {
 
     /// A job that is running does not satisfy a request: its moment may have passed.
     pub(super) fn begin_requested_run(&mut self) {
-        let request = self.config.metadata.annotations.as_ref().and_then(|it| it.get(ANNOTATION_REQUEST));
+        let request = self.annotation(ANNOTATION_REQUEST);
         let Some(request) = request.filter(|request| **request != self.status.request) else { return };
         self.status.request.clone_from(request);
         self.status.last_run_time = Some(Time(self.now));
@@ -48,11 +48,13 @@ impl Pass<'_> {
             self.task(&part).pending |= match &part {
                 Part::Repository => true,
                 Part::Claim(claim) => claims.is_empty() || claims.contains(&claim.as_str()),
-                Part::Server => claims.is_empty(),
+                Part::Server | Part::Copying => claims.is_empty(),
+                Part::Change => false,
                 Part::Maintenance => claims.is_empty() || needs_repair,
             };
         }
-        if let Some(claim) = claims.iter().find(|claim| !self.status.claims.contains_key(**claim)) {
+        let unknown = claims.iter().find(|claim| !self.status.claims.contains_key(**claim));
+        if let Some(claim) = unknown.filter(|_| self.first.is_none()) {
             let reason = self.status.not_covered.get(*claim);
             let reason = reason.map_or_else(|| "there is no such PVC".to_owned(), ToString::to_string);
             let message = format!("cannot back up {claim:.320}: {reason}");
@@ -63,7 +65,7 @@ impl Pass<'_> {
     /// The first run begins at once. However many were missed, one is made up for.
     pub(super) fn begin_scheduled_run(&mut self) {
         self.status.next_schedule_time = None;
-        let Some(settings) = self.settings.as_ref().ok().filter(|_| !self.config.spec.suspend) else {
+        let Some(settings) = self.settings.as_ref().ok().filter(|_| !self.spec.suspend) else {
             return;
         };
         // A time in the future is from a wrong clock, and would put off all runs.
@@ -82,7 +84,7 @@ impl Pass<'_> {
     }
 
     pub(super) fn begin_retries(&mut self) {
-        if self.config.spec.suspend {
+        if self.spec.suspend {
             return;
         }
         for part in self.parts() {

@@ -77,7 +77,7 @@ impl Pass<'_> {
         if ended.phase == PRUNING
             && cause.is(Reason::AccessDenied)
             && is_remote
-            && self.config.spec.append_only.is_none()
+            && self.spec.append_only.is_none()
         {
             if self.status.deletion_refused_time.replace(Time(self.now)).is_none() {
                 let message =
@@ -98,7 +98,7 @@ impl Pass<'_> {
     }
 
     pub(super) fn is_append_only(&self) -> bool {
-        self.config.spec.append_only.unwrap_or(self.status.deletion_refused_time.is_some())
+        self.spec.append_only.unwrap_or(self.status.deletion_refused_time.is_some())
     }
 
     fn passed_check(&mut self, node: &str) {
@@ -120,13 +120,13 @@ impl Pass<'_> {
         let mut snapshots = self.own_snapshots(listing);
         self.follow_listing(&snapshots, true);
         let has_refused = self.age(self.status.deletion_refused_time.as_ref()) < DELETION_RETRY;
-        if self.config.spec.append_only.unwrap_or(has_refused) {
+        if self.spec.append_only.unwrap_or(has_refused) {
             self.status.maintenance.failure = None;
             return;
         }
         snapshots.retain(|snapshot| snapshot.tags.timeline == self.timeline);
         // Someone may be looking for an old backup. The empty policy keeps all complete ones.
-        let keep = if self.config.spec.suspend { Keep::default() } else { self.config.spec.keep };
+        let keep = if self.spec.suspend { Keep::default() } else { self.spec.keep };
         let mut ids =
             Retention { keep, zone: &settings.zone, status: &self.status, now: self.now }.expired(&snapshots);
         ids.truncate(MAX_FORGOTTEN);
@@ -140,14 +140,17 @@ impl Pass<'_> {
         if ids.is_empty() && !is_full && !has_failed {
             self.status.maintenance.failure = None;
         } else {
-            let prune = is_full || !self.has_upload_to_resume();
+            // A copy takes no lock in its source, so pruning would remove files that it is about to read.
+            let is_being_copied = self.second.is_some_and(|second| second.copying.job.is_some());
+            let prune = is_full || !(self.has_upload_to_resume() || is_being_copied);
             self.start(&[Part::Maintenance], node, PRUNING, Task::Forget { ids, prune });
         }
     }
 
-    /// Whether a claim's first backup has broken off. Pruning would discard all that it has uploaded.
+    /// Whether a claim's first backup, or a copy, has broken off. Pruning would discard all that it has uploaded.
     fn has_upload_to_resume(&self) -> bool {
         let first = self.status.claims.values().filter(|task| task.last_backup.is_none());
+        let first = first.chain([&self.status.copying]);
         let failures = first.filter_map(|task| task.failure.as_ref()).filter(|it| it.attempts < MAX_RESUMES);
         failures
             .map(Cause::of)

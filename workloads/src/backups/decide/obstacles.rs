@@ -8,18 +8,24 @@
 //! - `VolumeSuperseded`: The volume's directory is outdated, so it is not backed up.
 
 use litek8s_crds::backup::{ANNOTATION_EXCLUDE, SNAPSHOT_PASSPHRASE_KEY};
+use litek8s_protocol::backup::Reason;
 use litek8s_protocol::local_path::inventory;
 
 use super::{Part, Pass};
 use crate::backups::cause::Cause;
 
 impl Pass<'_> {
-    /// The nodes that may work on the repository for the whole cluster: those of servers, then those with claims. No other
-    /// node gets the password unless the spec names it.
+    /// The nodes that may work on the repository for the whole cluster. Others replace the node that the spec names only
+    /// while it is away, and only for a remote repository that has worked.
     fn candidates(&self) -> Vec<&String> {
-        if let Some(node) = &self.config.spec.node {
-            return vec![node];
-        }
+        let Some(node) = &self.spec.node else { return self.trusted_nodes() };
+        let is_replaceable = !self.spec.repository.starts_with('/') && !self.status.repository_id.is_empty();
+        let others = (is_replaceable && self.node_obstacle(node).is_some()).then(|| self.trusted_nodes());
+        others.filter(|others| !others.is_empty()).unwrap_or_else(|| vec![node])
+    }
+
+    /// The ready nodes of servers, then those with claims. No other node gets the password unless the spec names it.
+    pub(super) fn trusted_nodes(&self) -> Vec<&String> {
         let has_claim = |name: &str| self.claims.values().any(|claim| claim.copy.node == name);
         let ready = self.nodes.iter().filter(|(_, node)| node.is_ready);
         let mut trusted: Vec<_> = ready.filter(|(name, node)| node.is_server || has_claim(name)).collect();
@@ -52,11 +58,29 @@ impl Pass<'_> {
             .or_else(of_claim)
             .or_else(|| self.server_obstacle().filter(|_| *part == Part::Server))
             .or_else(|| self.node_obstacle(&self.status.node))
+            .or_else(|| self.duplicate_obstacle(&self.status.repository_id))
             .or_else(|| closed.map(Cause::of))
+            .or_else(|| self.source_obstacle().filter(|_| *part == Part::Copying))
+    }
+
+    /// Two names of one repository would pass for two copies, and each retention would remove what the other keeps.
+    pub(super) fn duplicate_obstacle(&self, repository_id: &str) -> Option<Cause> {
+        let first =
+            self.first.filter(|first| !repository_id.is_empty() && first.repository_id == repository_id)?;
+        let message = format!(
+            "this is the repository at {}, or was made by copying its files: choose an empty location",
+            first.location
+        );
+        Some(Cause::new(Reason::InvalidConfig, message))
+    }
+
+    fn source_obstacle(&self) -> Option<Cause> {
+        let closed = self.first?.why_closed()?;
+        Some(Cause::new(&closed.reason, format!("the first repository cannot be read: {}", closed.message)))
     }
 
     /// The cluster makes up no passphrase: its owner would not have it after losing the cluster.
-    fn server_obstacle(&self) -> Option<Cause> {
+    pub(super) fn server_obstacle(&self) -> Option<Cause> {
         self.settings.as_ref().ok().filter(|settings| settings.passphrase.is_none())?;
         let message = format!(
             "the cluster snapshot is not stored, because nodes could read the cluster's keys in it. Run \
@@ -66,7 +90,7 @@ impl Pass<'_> {
         Some(Cause::new("NoPassphrase", message))
     }
 
-    fn node_obstacle(&self, name: &str) -> Option<Cause> {
+    pub(super) fn node_obstacle(&self, name: &str) -> Option<Cause> {
         Some(match self.nodes.get(name) {
             Some(node) if node.is_ready => return None,
             Some(_) => Cause::new("NodeNotReady", format!("the node {name} is not ready")),
@@ -106,7 +130,8 @@ impl Pass<'_> {
     pub(super) fn apply_obstacles(&mut self) {
         for part in self.parts() {
             let Some(node) = self.task(&part).job.as_ref().map(|job| job.node.clone()) else { continue };
-            let is_leaving = matches!(&part, Part::Claim(claim) if self.claim_obstacle(claim).is_some());
+            let is_leaving = matches!(&part, Part::Claim(claim) if self.claim_obstacle(claim).is_some())
+                || (part == Part::Copying && self.source_obstacle().is_some());
             if is_leaving || self.node_obstacle(&node).is_some() {
                 self.cancel_job(&part);
             }

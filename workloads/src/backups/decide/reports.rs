@@ -5,6 +5,7 @@
 //! - `RepositoryOpened`, `RepositoryChanged`: Events for a repository that was opened first, or was replaced by
 //!   another.
 //! - `BackupFailed`, `MaintenanceFailed`: Events for a failed backup, or a failed check or cleanup.
+//! - `ChangeFailed`: Event for new settings that have failed their trial.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,15 +17,16 @@ use litek8s_reconcile::backoff::Exponential;
 
 use super::due::MAX_BACKOFF;
 use super::{Part, Pass, Report};
-use crate::backups::cause::{Cause, INTERRUPTED};
+use crate::backups::cause::{COPY_FAILED, Cause, INTERRUPTED};
 
 /// Opening is cheap, and everything waits for it.
-const OPEN_BACKOFF: Exponential = Exponential::new(Duration::from_secs(10), Duration::from_secs(300));
+pub(super) const OPEN_BACKOFF: Exponential =
+    Exponential::new(Duration::from_secs(10), Duration::from_secs(300));
 const BACKOFF: Exponential = Exponential::new(Duration::from_secs(10), Duration::from_secs(3600));
 /// For attempts that pause the application for the whole timeout, or that download damaged packs again.
 const COSTLY_BACKOFF: Exponential = Exponential::new(Duration::from_secs(900), MAX_BACKOFF.unsigned_abs());
 /// The digits to which a listing extends a confirmed ID. Nodes report 8, for which a second snapshot can be computed.
-const CONFIRMED_DIGITS: usize = 16;
+pub(super) const CONFIRMED_DIGITS: usize = 16;
 /// The most confirmed IDs in the status, in equal shares for its tasks. Forgetting one never expires a backup earlier.
 const MAX_CONFIRMED: usize = 20_000;
 
@@ -34,7 +36,13 @@ impl Pass<'_> {
             let Some(mut job) = self.task(&part).job.take() else { continue };
             match reports.get(&job.id) {
                 Some(Report::Ended(Ok(outcome))) => match &part {
-                    Part::Repository => self.opened(outcome),
+                    Part::Repository | Part::Change => {
+                        match self.duplicate_obstacle(&outcome.repository_id) {
+                            Some(cause) => self.failed(&part, cause),
+                            None => self.opened(outcome),
+                        }
+                    }
+                    Part::Copying => self.copied(&job, outcome),
                     Part::Claim(claim) => {
                         self.saved(&part, claim, outcome);
                         self.status.server.pending |= job.overtaken;
@@ -45,10 +53,17 @@ impl Pass<'_> {
                 Some(Report::Ended(Err(cause))) if part == Part::Maintenance => {
                     self.maintenance_failed(&job, cause.clone());
                 }
+                Some(Report::Ended(Err(cause))) if part == Part::Copying => {
+                    self.copying_failed(cause.clone())
+                }
                 Some(Report::Ended(Err(cause))) => self.failed(&part, cause.clone()),
-                // The phases of the other tasks are the leader's.
-                Some(Report::Running(progress)) if matches!(part, Part::Claim(_) | Part::Server) => {
-                    job.phase = progress.phase.to_string();
+                Some(Report::Running(progress))
+                    if matches!(part, Part::Claim(_) | Part::Server | Part::Copying) =>
+                {
+                    // The phases of the other tasks are the leader's.
+                    if part != Part::Copying {
+                        job.phase = progress.phase.to_string();
+                    }
                     (job.done_bytes, job.total_bytes) = (progress.done_bytes, progress.total_bytes);
                     self.task(&part).job = Some(job);
                 }
@@ -57,7 +72,7 @@ impl Pass<'_> {
         }
     }
 
-    fn opened(&mut self, outcome: &Outcome) {
+    pub(super) fn opened(&mut self, outcome: &Outcome) {
         self.status.repository.failure = None;
         let known = std::mem::replace(&mut self.status.repository_id, outcome.repository_id.clone());
         let (location, id) = (&self.status.location, &outcome.repository_id);
@@ -117,14 +132,7 @@ impl Pass<'_> {
             if task.last_backup.as_ref().is_none_or(|last| is_gone(&last.snapshot)) {
                 // A listing does not say on which disk it is. The next backup does.
                 let on_same_disk = task.last_backup.as_ref().is_some_and(|last| last.on_same_disk);
-                task.last_backup = own.next_back().map(|newest| {
-                    let time = newest.tags.moment.parse().map_or_else(|_| newest.time.clone(), Time);
-                    let mut backup = Backup::new(format!("{:.8}", newest.id), time);
-                    (backup.bytes, backup.has_exclusions) =
-                        (Some(newest.tags.bytes), !newest.tags.excluded.is_empty());
-                    backup.on_same_disk = on_same_disk;
-                    backup
-                });
+                task.last_backup = own.next_back().map(|newest| Backup { on_same_disk, ..backup_of(newest) });
                 if task.last_backup.is_none() {
                     (task.verified, task.verifying) = (None, None);
                 }
@@ -154,11 +162,19 @@ impl Pass<'_> {
             "BackedUp",
             format!("backed up {what} as snapshot {}{place}", backup.snapshot),
         );
-        let share = MAX_CONFIRMED / (self.status.claims.len() + 1);
+        let original = self.first.and_then(|first| part.of(first)?.last_backup.as_ref());
+        backup.covers = original.filter(|it| it.time <= backup.time).map(|it| it.snapshot.clone());
+        let share = self.confirmed_share();
         let task = self.task(part);
         task.confirmed.push(format!("{:.CONFIRMED_DIGITS$}", backup.snapshot));
         task.confirmed.drain(..task.confirmed.len().saturating_sub(share));
         (task.last_backup, task.failure) = (Some(backup), None);
+    }
+
+    /// How many confirmed IDs each task may have.
+    pub(super) fn confirmed_share(&self) -> usize {
+        let repositories = if self.first.or(self.second).is_some() { 2 } else { 1 };
+        MAX_CONFIRMED / repositories / (self.status.claims.len() + 1)
     }
 
     pub(super) fn failed(&mut self, part: &Part, mut cause: Cause) {
@@ -167,20 +183,25 @@ impl Pass<'_> {
             if cause.is(Reason::NotFound) && !self.status.repository_id.is_empty() {
                 let message = format!(
                     "the repository is gone from {}: mount its disk, or move the repository back to that \
-                     location. To start a new repository without the earlier backups, delete the \
-                     BackupConfig and apply it again",
-                    self.status.location
+                     location. To start a new repository without the earlier backups, run `litek8s backup \
+                     init{} --recreate`",
+                    self.status.location,
+                    if self.first.is_some() { " --copy" } else { "" }
                 );
                 cause = Cause::new(Reason::NotFound, message);
+            } else if let Some(away) = self.spec.node.as_ref().and_then(|node| self.node_obstacle(node)) {
+                let message =
+                    format!("{}, and another node has failed in its place: {}", away.message, cause.message);
+                cause = Cause::new(cause.reason, message);
             }
         }
         let backoff = match part {
-            Part::Repository => OPEN_BACKOFF,
+            Part::Repository | Part::Change => OPEN_BACKOFF,
             Part::Claim(_) if cause.is(Reason::FreezeFailed) => COSTLY_BACKOFF,
             Part::Maintenance if self.status.current_damage().is_some_and(|it| !it.packs.is_empty()) => {
                 COSTLY_BACKOFF
             }
-            Part::Claim(_) | Part::Server | Part::Maintenance => BACKOFF,
+            Part::Claim(_) | Part::Server | Part::Copying | Part::Maintenance => BACKOFF,
         };
         let task = self.task(part);
         let earlier = task.failure.as_ref().map_or(0, |failure| failure.attempts);
@@ -192,16 +213,29 @@ impl Pass<'_> {
     /// Without a `backoff`, no attempt was made.
     pub(super) fn set_failure(&mut self, part: &Part, cause: Cause, backoff: Option<Duration>) {
         let retry_time = backoff.map(|backoff| Time(self.now + backoff));
-        let is_told =
-            *part != Part::Repository && backoff.is_none() && self.status.repository.failure.is_some();
+        let is_told = !matches!(part, Part::Repository | Part::Change)
+            && backoff.is_none()
+            && self.status.repository.failure.is_some();
         let failure = self.task(part).failure.get_or_insert_default();
         let is_new = backoff.is_some() || failure.reason != cause.reason;
         let message = format!("{}: {}", cause.reason, cause.message);
         failure.attempts = failure.attempts.saturating_add(backoff.is_some().into());
         (failure.reason, failure.message, failure.retry_time) = (cause.reason, cause.message, retry_time);
         if is_new && !is_told {
-            let reason = if *part == Part::Maintenance { "MaintenanceFailed" } else { "BackupFailed" };
+            let reason = match part {
+                Part::Repository | Part::Claim(_) | Part::Server => "BackupFailed",
+                Part::Copying => COPY_FAILED,
+                Part::Maintenance => "MaintenanceFailed",
+                Part::Change => "ChangeFailed",
+            };
             self.record(part, "Warning", reason, message);
         }
     }
+}
+
+/// What a listing says about a backup.
+pub(super) fn backup_of(snapshot: &Snapshot) -> Backup {
+    let Snapshot { id, time, tags, .. } = snapshot;
+    let backup = Backup::new(format!("{id:.8}"), tags.moment.parse().map_or_else(|_| time.clone(), Time));
+    Backup { bytes: Some(tags.bytes), has_exclusions: !tags.excluded.is_empty(), ..backup }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use litek8s_crds::backup::{Job, Task};
-use litek8s_protocol::backup::{self as wire, Tags};
+use litek8s_protocol::backup::{self as wire, Source, Tags};
 
 use super::{Part, Pass, Start};
-use crate::backups::facts;
+use crate::backups::{facts, settings};
 
 impl Pass<'_> {
     pub(super) fn start_jobs(&mut self) {
@@ -18,12 +18,21 @@ impl Pass<'_> {
         }
         if status.repository.pending {
             let init = status.repository_id.is_empty();
+            // A new second repository takes its chunker parameters from the first, which may be new too.
+            if init && self.first.is_some_and(|first| first.repository.is_active()) {
+                return;
+            }
             return self.start(&[Part::Repository], &node, "Opening", wire::Task::Open { init });
         }
         self.start_claims();
         let (server, are_claims_done) =
             (&self.status.server, !self.status.claims.values().any(Task::is_active));
-        if server.pending && server.job.is_none() && self.may_start_server() {
+        let is_server_due = server.pending && server.job.is_none() && !self.waits_for_first(&Part::Server);
+        let is_maintenance_due = self.status.maintenance.pending && are_claims_done && !server.is_active();
+        // Copies that follow each other without a pause must not keep maintenance from running.
+        let has_copied = self.status.last_copy_time > self.status.last_run_time;
+        let is_copy_due = self.status.copying.job.is_some() || (self.status.copying.pending && !has_copied);
+        if is_server_due && self.may_start_server() {
             self.status
                 .claims
                 .values_mut()
@@ -35,8 +44,10 @@ impl Pass<'_> {
                 "Starting",
                 wire::Task::StoreServer { tags: self.tags(), bytes: 0, data_dir: None },
             );
-        } else if self.status.maintenance.pending && are_claims_done && !server.is_active() {
+        } else if is_maintenance_due && !is_copy_due {
             self.start_maintenance(&node);
+        } else if self.may_start_copying() {
+            self.start_copying(&node);
         }
     }
 
@@ -62,6 +73,7 @@ impl Pass<'_> {
 
     fn is_idle(&self, claim: &str) -> bool {
         self.status.claims.get(claim).is_some_and(|task| task.job.is_none())
+            && !self.waits_for_first(&Part::Claim(claim.to_owned()))
     }
 
     fn start_group(&mut self, name: &str, node: &str) {
@@ -71,7 +83,7 @@ impl Pass<'_> {
                 && self.claim_obstacle(other).is_none()
         });
         let mut backup = wire::Backup::default();
-        (backup.tags, backup.freeze_timeout_seconds) = (self.tags(), self.config.spec.freeze_timeout_seconds);
+        (backup.tags, backup.freeze_timeout_seconds) = (self.tags(), self.spec.freeze_timeout_seconds);
         for (name, claim) in group.iter().filter_map(|name| self.claims.get_key_value(name)) {
             let mut entry = wire::Claim::default();
             (entry.claim, entry.volume) = (name.clone(), claim.volume.clone());
@@ -99,22 +111,43 @@ impl Pass<'_> {
         due.peek().is_none() || due.any(|task| task.last_backup.is_none())
     }
 
+    /// The other repository, if it can be opened, for a job that copies from it or may create this one.
+    fn source(&self, task: &wire::Task) -> Option<Box<Source>> {
+        let other =
+            self.first.or(self.second).filter(|it| !it.repository_id.is_empty() && it.why_closed().is_none());
+        let is_needed =
+            matches!(task, wire::Task::Open { init: true } | wire::Task::Try | wire::Task::Copy { .. });
+        let other = other.filter(|_| is_needed)?;
+        let repository = settings::repository(self.view, other.in_force.as_ref()?).ok()?;
+        Some(Box::new(Source { repository: repository.with_keeper(Some(&other.node)), ticket: None }))
+    }
+
     /// With invalid settings the tasks are left pending, and then fail for that obstacle.
     pub(super) fn start(&mut self, parts: &[Part], node: &str, phase: &str, task: wire::Task) {
         let job = self.settings.as_ref().ok().map(|settings| {
+            let owner = if self.first.is_some() { "copy" } else { "leader" };
             let job = Job {
                 // Storing a decision raises the revision. The time tells restores of one snapshot apart.
-                id: format!("leader-{}-{}-{}", self.now.as_second(), self.view.revision(), self.starts.len()),
+                id: format!(
+                    "{owner}-{}-{}-{}",
+                    self.now.as_second(),
+                    self.view.revision(),
+                    self.starts.len()
+                ),
                 node: node.to_owned(),
                 phase: phase.to_owned(),
                 start_time: Some(Time(self.now)),
                 ..Job::default()
             };
-            let mut request = wire::Job::new(settings.repository.clone(), task);
-            request.upload_limit = settings.upload_limit;
-            if parts == [Part::Repository] && !self.needs_listing() {
-                request.known_id = Some(self.status.repository_id.clone());
-            }
+            let keeper = if parts == [Part::Change] { node } else { &self.status.node };
+            let is_listing = matches!(task, wire::Task::Open { .. } | wire::Task::Try)
+                && (parts != [Part::Repository] || self.needs_listing());
+            let request = wire::Job {
+                upload_limit: settings.upload_limit,
+                known_id: Some(self.status.repository_id.clone()).filter(|id| !id.is_empty() && !is_listing),
+                source: self.source(&task),
+                ..wire::Job::new(settings.repository.clone().with_keeper(Some(keeper)), task)
+            };
             self.starts.insert(
                 job.id.clone(),
                 Start { job: request, passphrase: settings.passphrase.clone().unwrap_or_default() },

@@ -50,7 +50,7 @@ impl Pass<'_> {
 
     /// restic limits the rate of each upload separately, so a cluster with an upload limit runs as few as one node does.
     pub(super) fn has_room(&self, uploads: &[Upload], node: &str, is_first: bool) -> bool {
-        let cluster = if self.config.spec.upload_bytes_per_second.is_some() { PER_NODE } else { PER_CLUSTER };
+        let cluster = if self.spec.upload_bytes_per_second.is_some() { PER_NODE } else { PER_CLUSTER };
         cluster.has_room(uploads.iter(), is_first)
             && PER_NODE.has_room(uploads.iter().filter(|it| it.node == node), is_first)
     }

@@ -41,8 +41,7 @@ impl Pass<'_> {
 
     /// Takes in the backups that `litek8s backup check --read-data` has read.
     fn take_check_report(&mut self) {
-        let annotations = self.config.metadata.annotations.as_ref();
-        let report = annotations.and_then(|it| it.get(ANNOTATION_CHECK_REPORT));
+        let report = self.annotation(ANNOTATION_CHECK_REPORT);
         let words: Vec<&str> = report.iter().flat_map(|report| report.split(' ')).collect();
         let Some((word, snapshots)) = words.split_first() else { return };
         if *word == self.status.verification.check_report {

@@ -156,7 +156,7 @@ fn a_new_config_finds_the_backups_and_a_new_location_has_none() {
     assert_eq!(world.status().claims_backed_up, "2/2");
     world.repository = None;
     world.spec(json!({"node": "b"}));
-    assert_eq!(world.run("1m")[0], "b open or init");
+    assert_eq!(world.run("1m")[0], "b try");
     assert_eq!(world.status().claims_backed_up, "1/2");
 }
 
