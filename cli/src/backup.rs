@@ -24,14 +24,14 @@ pub struct Command {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Turn backups on, and write the recovery file. Run it again to update that file
+    /// Turn backups on or change where they go, and write the recovery file
     Init(init::Init),
     /// Back up now, and wait for the result
     Run(run::Run),
-    /// Show the complete backups in the repository
+    /// Show the complete backups in the repositories
     #[command(visible_alias = "ls")]
     List(list::List),
-    /// Check the repository for damage. Backups cannot run during the check
+    /// Check each repository for damage. Backups cannot run during the check
     Check {
         /// Also read all data, which downloads the whole repository to a node
         #[arg(long)]

@@ -25,5 +25,5 @@ mod repository;
 mod standby;
 mod transfer;
 
-pub use repository::recovery_file::RecoveryFile;
+pub use repository::recovery_file::{RecoveryFile, RecoveryPlace};
 pub use restore::consent::Consent;

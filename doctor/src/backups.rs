@@ -8,12 +8,14 @@
 //! - `BackupsSuspended`: Backups are suspended.
 //! - `BackupOverdue`: A backup that was due has not started.
 
+mod copy;
 mod coverage;
 
 use crate::inspect::LastBackup;
 use crate::inspect::objects::{key, title};
 use jiff::{SignedDuration, Timestamp};
-use litek8s_crds::backup::{self, BackupConfig, Task};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use litek8s_crds::backup::{self, BackupConfig, BackupConfigStatus, Task};
 
 use crate::report::backups::ClaimBackup;
 use crate::{Area, Finding, Report, Severity, Snapshot};
@@ -37,9 +39,10 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
     };
     report.backups = cluster.claims.sorted().filter_map(listed).collect();
     if let Some(config) = cluster.backup_config() {
-        report.findings.extend(damage(config));
+        report.findings.extend(config.status.as_ref().and_then(|status| damage(title(config), status)));
         report.findings.extend(failures(config, cluster.now).into_iter().chain(stopped(config, cluster.now)));
         report.findings.extend(coverage::findings(config));
+        copy::check(config, cluster.now, report);
     } else if report.backups.iter().any(|it| it.last == LastBackup::None) {
         report.summarize(Area::Runtime, "no backups (run `litek8s backup init` to enable them)");
     }
@@ -49,8 +52,8 @@ fn warning(object: String, reason: &str, message: String, fix: &str) -> Finding 
     Finding::new(Severity::Warning, Area::Runtime, object, reason, message).with_cure(fix)
 }
 
-fn damage(config: &BackupConfig) -> Option<Finding> {
-    let damage = config.status.as_ref()?.current_damage()?;
+fn damage(object: String, status: &BackupConfigStatus) -> Option<Finding> {
+    let damage = status.current_damage()?;
     let fix = if !damage.examined {
         "`litek8s backup run` repairs the repository, and stores the affected files again".to_owned()
     } else if damage.snapshots.is_empty() {
@@ -63,9 +66,15 @@ fn damage(config: &BackupConfig) -> Option<Finding> {
         )
     };
     let severity = if damage.affects_new_backups() { Severity::Error } else { Severity::Warning };
-    let finding =
-        Finding::new(severity, Area::Runtime, title(config), "RepositoryDamaged", damage.message.clone());
+    let finding = Finding::new(severity, Area::Runtime, object, "RepositoryDamaged", damage.message.clone());
     Some(finding.with_cure(fix))
+}
+
+/// How serious a condition is that keeps a repository from getting backups.
+fn severity(failed: &Condition, now: Timestamp) -> Severity {
+    let is_lasting =
+        LASTING.contains(&&*failed.reason) || now.duration_since(failed.last_transition_time.0) > MAX_OUTAGE;
+    if is_lasting { Severity::Error } else { Severity::Warning }
 }
 
 fn failures(config: &BackupConfig, now: Timestamp) -> Vec<Finding> {
@@ -75,11 +84,11 @@ fn failures(config: &BackupConfig, now: Timestamp) -> Vec<Finding> {
     }
     // Without the repository, everything else fails too.
     if let Some(ready) = config.condition(backup::READY).filter(|it| it.status == "False") {
-        let is_lasting = LASTING.contains(&&*ready.reason)
-            || now.duration_since(ready.last_transition_time.0) > MAX_OUTAGE;
-        let severity = if is_lasting { Severity::Error } else { Severity::Warning };
+        let stand_in = config.condition(backup::COPIED).filter(|it| it.reason == "StandingIn");
+        let message =
+            stand_in.map_or_else(|| ready.message.clone(), |it| format!("{}; {}", ready.message, it.message));
         let finding =
-            Finding::new(severity, Area::Runtime, title(config), &ready.reason, ready.message.clone());
+            Finding::new(severity(ready, now), Area::Runtime, title(config), &ready.reason, message);
         return vec![finding.with_cure(RETRY)];
     }
     let Some(status) = &config.status else { return Vec::new() };
@@ -200,7 +209,8 @@ mod tests {
         let failed = json!({"failure": {"reason": "RepositoryFull"}});
         let not_ready = |reason, since| json!({"conditions": [{"type": "Ready", "status": "False", "reason": reason, "message": "", "lastTransitionTime": since}], "server": failed});
         let same_disk = json!({"lastBackup": {"snapshot": "1", "time": TIME, "onSameDisk": true}});
-        let damaged = |examined| json!({"repositoryID": "r", "damage": {"r": {"examined": examined, "message": "m"}}, "maintenance": {"failure": {"message": "m"}}});
+        let condition = |type_, reason, since| json!({"conditions": [{"type": type_, "status": "False", "reason": reason, "message": "", "lastTransitionTime": since}], "copy": {"location": "s3:c"}});
+        let damaged = |examined| json!({"location": "/r", "repositoryID": "r", "damage": {"r": {"examined": examined, "message": "m"}}, "maintenance": {"failure": {"message": "m"}}});
         for (suspend, status, expected) in [
             (false, json!({"nextScheduleTime": TIME, "claims": {"n/db": {"pending": true}}}), ""),
             (
@@ -212,6 +222,23 @@ mod tests {
             (false, json!({"claims": {"n/db": failed}}), "warning the backup of n/db: BackupFailed"),
             (false, damaged(false), "error BackupConfig default: RepositoryDamaged"),
             (false, damaged(true), "warning BackupConfig default: RepositoryDamaged"),
+            (false, json!({"copy": {"claims": {"n/db": {"pending": true}}}}), ""),
+            (false, json!({"copy": damaged(false)}), "error the second repository /r: RepositoryDamaged"),
+            (
+                false,
+                condition("Copied", "Unreachable", TIME),
+                "warning the second repository s3:c: CopyFailed",
+            ),
+            (
+                false,
+                condition("Copied", "Unreachable", "2025-12-24T00:00:00Z"),
+                "error the second repository s3:c: CopyFailed",
+            ),
+            (
+                false,
+                condition("Applied", "AccessDenied", TIME),
+                "warning BackupConfig default: SettingsNotApplied",
+            ),
             (false, json!({"server": failed}), "warning BackupConfig default: ServerBackupFailed"),
             (false, not_ready("NotFound", TIME), "error BackupConfig default: NotFound"),
             (false, not_ready("Unreachable", TIME), "warning BackupConfig default: Unreachable"),

@@ -138,26 +138,24 @@ async fn check(api: &Api, state: &State, name: &str) -> Result<()> {
         "{name} holds the only copy of these volumes: {}. {advice}",
         claims.join(", ")
     );
-    check_backups(&api.get(BACKUP_CONFIG).await?["spec"], name)
+    check_backups(&api.get(BACKUP_CONFIG).await?, name)
 }
 
-/// Refuses the node that the BackupConfig names.
-fn check_backups(spec: &Value, name: &str) -> Result<()> {
-    if spec["node"] != name {
-        return Ok(());
-    }
-    let repository = state::text(&spec["repository"]);
-    let problem = match repository.starts_with('/') {
-        true => format!(
-            "the backup repository {repository} is on {name}. Copy it to the same path on another node"
-        ),
-        false => {
-            format!("{name} maintains the backup repository. Choose another node that reaches the repository")
-        }
-    };
+/// Refuses a node that the BackupConfig names, or that has a repository which is still in force.
+fn check_backups(config: &Value, name: &str) -> Result<()> {
+    let (spec, status) = (&config["spec"], &config["status"]);
+    let (first, second) = ([spec, &status["inForce"]], [&spec["copy"], &status["copy"]["inForce"]]);
+    let mut places = first.map(|it| (it, "")).into_iter().chain(second.map(|it| (it, " --copy")));
+    let Some((place, flag)) = places.find(|(place, _)| place["node"] == name) else { return Ok(()) };
+    let repository = state::text(&place["repository"]);
+    ensure!(
+        !repository.starts_with('/'),
+        "the backup repository {repository} is on {name}. Move the backups with `litek8s backup init{flag} \
+         REPOSITORY`, or copy the directory to another node and run `litek8s backup init{flag} --node NODE`"
+    );
     bail!(
-        "{problem}, name that node in `spec.node` with `kubectl edit backupconfig default`, and then run `litek8s \
-         backup init` to update the recovery file"
+        "{name} maintains the backup repository {repository}. Put another node that reaches it in charge with \
+         `litek8s backup init{flag} --node NODE`"
     )
 }
 
@@ -207,7 +205,7 @@ mod tests {
     #[test]
     fn only_a_directory_is_said_to_be_on_the_node() {
         let check = |repository, name| {
-            check_backups(&serde_json::json!({"repository": repository, "node": "pi"}), name)
+            check_backups(&serde_json::json!({"spec": {"repository": repository, "node": "pi"}}), name)
         };
         assert!(
             check("/backups", "pi")
@@ -217,5 +215,8 @@ mod tests {
         );
         assert!(check("sftp:nas:/backups", "pi").unwrap_err().to_string().starts_with("pi maintains"));
         assert!(check("/backups", "vm").is_ok() && check_backups(&Value::Null, "pi").is_ok());
+        let copy =
+            serde_json::json!({"status": {"copy": {"inForce": {"repository": "s3:host/b", "node": "pi"}}}});
+        assert!(check_backups(&copy, "pi").unwrap_err().to_string().contains("backup init --copy --node"));
     }
 }

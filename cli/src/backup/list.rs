@@ -9,7 +9,7 @@ use litek8s_protocol::backup::Snapshot;
 use super::run::warn_of_same_disk;
 use crate::bind::Claim;
 use crate::repository::catalog::{Catalog, age, moment};
-use crate::repository::jobs::{self, Jobs};
+use crate::repository::jobs::Jobs;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
@@ -38,7 +38,7 @@ impl List {
         backups.sort_by(|a, b| a.tags.claim.cmp(&b.tags.claim));
         let rows = backups.iter().map(|backup| row(backup, catalog.other_owner(backup)));
         self.output.format.print(columns(["ID", "CLAIM", "TIME", "AGE", "SIZE", "NODE"], rows), &backups)?;
-        let status = jobs::config(&jobs.client).await?.status.unwrap_or_default();
+        let status = jobs.config.status.clone().unwrap_or_default();
         warn_of_same_disk(&status, |name| {
             backups.iter().any(|it| {
                 name == if it.tags.server { BackupConfigStatus::CLUSTER_STATE } else { &it.tags.claim }

@@ -8,7 +8,8 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use litek8s_command::output::{Format, Output, describe_size};
 use litek8s_crds::backup::{
-    ANNOTATION_BACKUP, ANNOTATION_REQUEST, BackupConfig, BackupConfigStatus, NAME, READY, Task,
+    ANNOTATION_BACKUP, ANNOTATION_REQUEST, APPLIED, Backup, BackupConfig, BackupConfigStatus, COPIED, NAME,
+    State, Task,
 };
 use litek8s_daemon::errln;
 use litek8s_protocol::backup::name_some;
@@ -43,7 +44,7 @@ impl Run {
             claims.push(claim.to_string());
         }
         let mut meter = Meter::new();
-        request(client, &claims, &mut meter).await?;
+        let before = request(client, &claims, &mut meter).await?;
         let began = Instant::now();
         let config = loop {
             sleep((began.elapsed() / 20).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL)).await;
@@ -56,15 +57,25 @@ impl Run {
             meter.show(&activity(&config));
         };
         drop(meter);
-        if let Some(ready) = config.condition(READY).filter(|ready| ready.status == "False") {
-            bail!("{}", ready.message);
+        let failed = |type_| config.condition(type_).filter(|it| it.status == "False");
+        if let Some(applied) = failed(APPLIED).filter(|_| !config.is_restore_unconfirmed()) {
+            errln!("warning: {}", applied.message);
         }
-        report(&config.status.unwrap_or_default(), &claims, self.output.format)
+        if let Some(copied) = failed(COPIED).filter(|_| !config.is_restore_unconfirmed()) {
+            errln!("warning: the second repository lacks backups: {}", copied.message);
+        }
+        let status = config.status.unwrap_or_default();
+        if let Some(closed) =
+            status.why_closed().filter(|_| status.each().all(|it| it.why_closed().is_some()))
+        {
+            bail!("{}", closed.message);
+        }
+        report(&status, &before, &claims, self.output.format)
     }
 }
 
-/// Never replaces a request that the leader has yet to take.
-async fn request(client: &Client, claims: &[String], meter: &mut Meter) -> Result<()> {
+/// Never replaces a request that the leader has yet to take. Returns the BackupConfig with the status from before it.
+async fn request(client: &Client, claims: &[String], meter: &mut Meter) -> Result<BackupConfig> {
     let request = format!("{} {}", Timestamp::now(), claims.join(" "));
     loop {
         let config = jobs::config(client).await?;
@@ -76,7 +87,7 @@ async fn request(client: &Client, claims: &[String], meter: &mut Meter) -> Resul
             match Api::<BackupConfig>::all(client.clone()).patch(NAME, &PatchParams::default(), &patch).await
             {
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
-                result => return result.map(drop).context("failed to request a backup"),
+                result => return result.context("failed to request a backup"),
             }
         }
         meter.show("waiting for an earlier request");
@@ -85,10 +96,12 @@ async fn request(client: &Client, claims: &[String], meter: &mut Meter) -> Resul
 }
 
 fn activity(config: &BackupConfig) -> String {
-    let tasks = config.status.iter().flat_map(|status| {
+    let tasks = config.status.iter().flat_map(BackupConfigStatus::each).flat_map(|status| {
         let others = [
             ("opening the repository", &status.repository),
             (SERVER, &status.server),
+            ("copying to the second repository", &status.copying),
+            ("trying new settings", &status.change),
             ("maintaining the repository", &status.maintenance),
         ];
         status.claims.iter().map(|(claim, task)| (claim.as_str(), task)).chain(others)
@@ -101,7 +114,29 @@ fn activity(config: &BackupConfig) -> String {
     if running.is_empty() { "waiting for the leader".to_owned() } else { running.join("; ") }
 }
 
-fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Result<()> {
+/// The backup that the second repository has taken directly since `before`.
+fn taken_directly<'a>(
+    status: &'a BackupConfigStatus,
+    before: &BackupConfig,
+    claim: Option<&str>,
+) -> Option<&'a Backup> {
+    let last = |status: Option<&BackupConfigStatus>| status?.task_of(claim)?.last_backup.clone();
+    let copy = status.copy.as_deref()?;
+    let task =
+        copy.task_of(claim).filter(|it| it.failure.is_none() && copy.state_of(it) != State::Damaged)?;
+    let is_new = |backup: &&Backup| {
+        last(before.copy_status()).is_none_or(|earlier| earlier.snapshot != backup.snapshot)
+            && last(Some(status)).is_none_or(|first| first.time < backup.time)
+    };
+    task.last_backup.as_ref().filter(is_new)
+}
+
+fn report(
+    status: &BackupConfigStatus,
+    before: &BackupConfig,
+    claims: &[String],
+    format: Format,
+) -> Result<()> {
     let tasks: Vec<(&str, Option<&Task>)> = if claims.is_empty() {
         let all = status.claims.iter().map(|(claim, task)| (claim.as_str(), Some(task)));
         all.chain([(SERVER, Some(&status.server))]).collect()
@@ -111,13 +146,19 @@ fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Res
     let (mut failed, mut text, mut results) = (0, String::new(), Vec::new());
     for (label, task) in &tasks {
         let claim = Some(label).filter(|label| **label != SERVER);
-        match outcome(status, label, *task) {
-            Ok(words) => {
+        let direct = taken_directly(status, before, claim.copied());
+        match (outcome(status, label, *task), direct) {
+            (Err(error), Some(backup)) => {
+                errln!("warning: {label}: the first repository has failed: {error}");
+                text += &format!("{label}: {}, in the second repository\n", describe_backup(backup));
+                results.push(json!({"claim": claim, "backup": backup}));
+            }
+            (Ok(words), _) => {
                 text += &format!("{label}: {words}\n");
                 results
                     .push(json!({"claim": claim, "backup": task.and_then(|task| task.last_backup.as_ref())}));
             }
-            Err(error) => {
+            (Err(error), None) => {
                 errln!("{label}: {error}");
                 results.push(json!({"claim": claim, "error": error.to_string()}));
                 failed += 1;
@@ -129,8 +170,10 @@ fn report(status: &BackupConfigStatus, claims: &[String], format: Format) -> Res
         errln!("warning: {claim} is not backed up, because {reason}");
     }
     warn_of_same_disk(status, |name| claims.is_empty() || claims.iter().any(|claim| claim == name));
-    if let Some(failure) = &status.maintenance.failure {
-        errln!("warning: failed to maintain the repository: {}", failure.message);
+    for (own, name) in status.each().zip(["the repository", "the second repository"]) {
+        if let Some(failure) = own.maintenance.failure.as_ref().filter(|_| own.why_closed().is_none()) {
+            errln!("warning: failed to maintain {name}: {}", failure.message);
+        }
     }
     ensure!(failed == 0, "{failed} of {} backups failed", tasks.len());
     if let Some(damage) = status.current_damage().filter(|damage| damage.affects_new_backups()) {
@@ -145,8 +188,8 @@ pub(super) fn warn_of_same_disk(status: &BackupConfigStatus, is_listed: impl Fn(
         name_some(&status.all_on_same_disk().filter(|name| is_listed(name)).map(str::to_owned).collect());
     if !claims.is_empty() {
         errln!(
-            "warning: these backups do not protect {claims}, because the repository {} is on the same disk. Move it \
-             to another disk or machine, and set its new location with `kubectl edit backupconfig default`",
+            "warning: these backups do not protect {claims}, because the repository {} is on the same disk. Move the \
+             backups to another disk or machine with `litek8s backup init REPOSITORY`",
             status.location
         );
     }
@@ -162,15 +205,18 @@ fn outcome(status: &BackupConfigStatus, claim: &str, task: Option<&Task>) -> Res
     if let Some(failure) = &task.failure {
         bail!("{}", failure.message);
     }
-    let Some(backup) = &task.last_backup else { return Ok("nothing to back up yet".to_owned()) };
+    Ok(task.last_backup.as_ref().map_or_else(|| "nothing to back up yet".to_owned(), describe_backup))
+}
+
+fn describe_backup(backup: &Backup) -> String {
     let size = backup.bytes.map(|bytes| format!(", {}", describe_size(bytes))).unwrap_or_default();
     let frozen =
         backup.frozen_milliseconds.filter(|time| *time > 0).map(|time| format!(", frozen for {time} ms"));
     let excluded = if backup.has_exclusions { ", without the excluded paths" } else { "" };
-    Ok(format!(
+    format!(
         "backup {:.8} of {:.0}{size}{}{excluded}",
         backup.snapshot,
         backup.time.0,
         frozen.unwrap_or_default()
-    ))
+    )
 }

@@ -1,4 +1,7 @@
-//! The complete backups of a repository, and which of them a restore takes.
+//! The complete backups of all repositories, and which of them a restore takes.
+
+mod listings;
+mod merge;
 
 use std::collections::BTreeMap;
 
@@ -8,9 +11,10 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::{Api, ResourceExt};
 use litek8s_command::output::{describe_age, describe_size};
 use litek8s_daemon::errln;
-use litek8s_protocol::backup::{Snapshot, Task, timeline};
+use litek8s_protocol::backup::{Snapshot, timeline};
 
-use super::jobs::{self, Jobs};
+use super::jobs::{Holder, Jobs};
+use merge::Merged;
 
 /// A backup that is further ahead of this machine's clock is dated wrongly, or that clock is wrong.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
@@ -76,22 +80,38 @@ pub(crate) struct Catalog {
     timeline: u64,
     /// By claim: the IDs that its own jobs have reported to the leader, the oldest first.
     confirmed: BTreeMap<String, Vec<String>>,
+    /// The IDs of the backups that no repository has intact.
+    pub(crate) damaged: Vec<String>,
+    /// By ID: the repositories that have each backup. It is empty if the cluster knows only one.
+    locations: BTreeMap<String, Vec<String>>,
 }
 
 impl Catalog {
     pub(crate) fn new(mut backups: Vec<Snapshot>, cluster: Option<String>) -> Self {
         backups.retain(|snapshot| snapshot.tags.complete);
         backups.sort_by_cached_key(moment);
-        Self { backups, cluster, timeline: u64::MAX, confirmed: BTreeMap::new() }
+        let (confirmed, locations) = (BTreeMap::new(), BTreeMap::new());
+        Self { backups, cluster, timeline: u64::MAX, confirmed, damaged: Vec::new(), locations }
     }
 
+    /// Also tells `jobs` which repositories have each backup.
     pub(crate) async fn read(jobs: &Jobs) -> Result<Self> {
         let system = Api::<Namespace>::all(jobs.client.clone()).get("kube-system").await?;
-        let opened = jobs.run_anywhere(Task::Open { init: false }, "reading the repository").await?;
+        let Merged { backups, holders, confirmed, damaged } = merge::merge(&listings::read(jobs).await?);
         let timeline = timeline::parse(system.annotations().get(timeline::ANNOTATION).map(String::as_str));
-        let claims = jobs::config(&jobs.client).await?.status.unwrap_or_default().claims;
-        let confirmed = claims.into_iter().map(|(claim, task)| (claim, task.confirmed)).collect();
-        Ok(Self { timeline, confirmed, ..Self::new(opened.snapshots, system.metadata.uid) })
+        let location = |holder: &Holder| jobs.runners[holder.runner].place.location();
+        let locations = holders.iter().filter(|_| jobs.runners.len() > 1);
+        let locations =
+            locations.map(|(id, holders)| (id.clone(), holders.iter().map(location).collect())).collect();
+        *jobs.holders() = holders;
+        let mut backups = Vec::from_iter(backups.into_values());
+        backups.sort_by_key(|it| it.time.0);
+        Ok(Self { timeline, confirmed, damaged, locations, ..Self::new(backups, system.metadata.uid) })
+    }
+
+    /// The repositories that have `backup`, if the cluster knows several.
+    pub(crate) fn locations(&self, backup: &Snapshot) -> Vec<String> {
+        self.locations.get(&backup.id).cloned().unwrap_or_default()
     }
 
     /// Its position among the confirmed backups of its claim. No node's clock has a part in that.

@@ -1,30 +1,28 @@
-//! Runs jobs on nodes ([`litek8s_protocol::backup`]), with the repository of the BackupConfig and its Secret.
+//! The repositories of the BackupConfig, and the jobs that read a backup from whichever of them has it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+mod report;
+mod runner;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Namespace, Node, Secret};
-use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client, ResourceExt};
 use litek8s_client::Selector;
-use litek8s_crds::backup::{BackupConfig, NAME, SECRET_NAMESPACE};
+use litek8s_crds::backup::{BackupConfig, BackupConfigStatus, NAME, Place, SECRET_NAMESPACE};
 use litek8s_daemon::errln;
 use litek8s_protocol::backup::files::Stored;
-use litek8s_protocol::backup::{JOBS_PATH, Job, Outcome, Repository, Status, Task, timeline};
+use litek8s_protocol::backup::{Failure, Outcome, Reason, Restore, Task, timeline};
 use litek8s_protocol::local_path::DIRECTORY;
-use litek8s_protocol::peer::{GRANT_PATH, Grant, Purpose, Ticket};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent;
-use crate::progress::{Meter, describe};
+pub(crate) use runner::{Runner, Running};
 
 /// How long a server or a node that is working for the command may stay silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many ended jobs of one name are skipped. A node remembers each for an hour.
-const MAX_ATTEMPTS: u32 = 1000;
 
 pub(crate) async fn config(client: &Client) -> Result<BackupConfig> {
     match Api::all(client.clone()).get(NAME).await {
@@ -64,167 +62,163 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(request: impl Fn() -
     }
 }
 
-/// One job of one node.
+/// The nodes that can run jobs.
+pub(crate) async fn nodes(client: &Client) -> Result<Vec<Node>> {
+    let nodes = litek8s_client::list::<Node>(client, Selector::all()).await;
+    let mut nodes = nodes.context("failed to list the nodes")?;
+    nodes.retain(|node| node.annotations().contains_key(DIRECTORY));
+    Ok(nodes)
+}
+
+pub(crate) fn is_ready(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+}
+
+/// A repository that has a backup.
 #[derive(Clone)]
-struct Handle {
-    client: Client,
-    node: String,
-    id: String,
-}
-
-impl Handle {
-    async fn request(&self, action: &str, body: Vec<u8>) -> Result<Status> {
-        let path = format!("{}/{}{action}", JOBS_PATH.trim_start_matches('/'), self.id);
-        let answer = agent::post(&self.client, &self.node, &path, &[], body.into()).await?;
-        Ok(serde_json::from_slice(&answer.collect_bytes().await?)?)
-    }
-
-    async fn status(&self) -> Result<Status> {
-        self.request("/status", Vec::new()).await
-    }
-}
-
-/// The last job that the command has started.
-#[derive(Clone, Default)]
-pub(crate) struct Running(Arc<Mutex<Option<Handle>>>);
-
-impl Running {
-    fn replace(&self, handle: Option<Handle>) -> Option<Handle> {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), handle)
-    }
-
-    pub(crate) async fn cancel(&self) {
-        let Some(handle) = self.replace(None) else { return };
-        if !matches!(timeout(CANCEL_TIMEOUT, handle.request("/cancel", Vec::new())).await, Ok(Ok(_))) {
-            errln!("warning: failed to cancel the job on {}, so it keeps running", handle.node);
-        }
-    }
+pub(crate) struct Holder {
+    /// The index in [`Jobs::runners`].
+    pub(crate) runner: usize,
+    /// The backup's ID there.
+    pub(crate) id: String,
 }
 
 pub(crate) struct Jobs {
     pub(crate) client: Client,
-    repository: Repository,
-    /// The node on which the leader opens the repository.
-    preferred: String,
-    running: Running,
+    pub(crate) config: BackupConfig,
+    /// The first and the second repository, then any that are being tried, and then the former ones.
+    pub(crate) runners: Vec<Runner>,
+    /// By the ID in the catalog: the repositories that have not failed for that backup, the best first.
+    holders: Mutex<BTreeMap<String, Vec<Holder>>>,
 }
 
 impl Jobs {
+    /// Fails only if no repository has valid settings.
     pub(crate) async fn new(client: Client, running: Running) -> Result<Self> {
-        let BackupConfig { spec, status, .. } = config(&client).await?;
-        let name = format!("the Secret {SECRET_NAMESPACE}/{}", spec.secret_name);
-        let secret = Api::<Secret>::namespaced(client.clone(), SECRET_NAMESPACE).get(&spec.secret_name).await;
-        let data = secret.with_context(|| format!("failed to read {name}"))?.data.unwrap_or_default();
-        let pairs = data.iter().map(|(key, value)| (key, &value.0));
-        let repository = Repository::new(&spec.repository, spec.node.as_deref(), pairs)
-            .with_context(|| format!("correct the BackupConfig or {name}"))?;
-        Ok(Self { client, repository, preferred: status.unwrap_or_default().node, running })
+        let config = config(&client).await?;
+        let mut status = config.status.clone().unwrap_or_default();
+        let (copy, former) = (status.copy.take().unwrap_or_default(), status.former.clone());
+        let in_force = [(config.place(), Some(status))]
+            .into_iter()
+            .chain(config.copy_place().map(|it| (it, Some(*copy))));
+        // A restored cluster tries nothing, so its repository may be where only the spec says.
+        let wanted =
+            [config.spec.place()].into_iter().chain(config.spec.copy.as_ref().map(|it| it.place.clone()));
+        let places = Vec::from_iter(in_force.chain(wanted.chain(former).map(|place| (place, None))));
+        let (mut seen, mut runners, mut errors) = (BTreeSet::new(), Vec::new(), Vec::new());
+        for (place, status) in places {
+            if seen.insert(place.location()) {
+                match read_runner(&client, &running, place, status).await {
+                    Ok(runner) => runners.push(runner),
+                    Err(error) => errors.push(error),
+                }
+            }
+        }
+        if runners.is_empty() {
+            return Err(errors.swap_remove(0));
+        }
+        errors.iter().for_each(|error| errln!("warning: {error:#}"));
+        Ok(Self { client, config, runners, holders: Mutex::default() })
     }
 
-    /// For a repository that no BackupConfig names yet. It is opened on the `preferred` node if that one answers.
-    pub(crate) fn with_repository(
-        client: Client,
-        repository: Repository,
-        preferred: String,
-        running: Running,
-    ) -> Self {
-        Self { client, repository, preferred, running }
+    pub(super) fn holders(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Holder>>> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs a task that needs no volume.
-    pub(crate) async fn run_anywhere(&self, task: Task, label: &str) -> Result<Outcome> {
-        // Even a check writes a lock, which would keep the original cluster from backing up.
-        if task != (Task::Open { init: false }) {
-            check_confirmed(&self.client).await?;
-        }
-        let (node, name) =
-            (self.choose_node().await?, format!("command-{}", Timestamp::now().as_nanosecond()));
-        self.run(&node, &name, task, label).await.with_context(|| format!("{label} on {node} failed"))
+    /// The repository from which the backup `id` of the catalog is read, and its ID there.
+    pub(super) fn holder(&self, id: &str) -> Result<(&Runner, String)> {
+        let holder = self.holders().get(id).and_then(|holders| holders.first().cloned());
+        let Holder { runner, id } =
+            holder.with_context(|| format!("no repository has the backup {id:.8}"))?;
+        Ok((&self.runners[runner], id))
     }
 
-    /// Waits for the running job of this name, which an earlier command has left, or else for a new one.
-    pub(crate) async fn run(&self, node: &str, name: &str, task: Task, label: &str) -> Result<Outcome> {
-        let (handle, mut status) = self.find(node, name).await?;
-        self.running.replace(Some(handle.clone()));
-        if status == Status::Unknown {
-            let mut job = Job::new(self.repository.clone(), task);
-            job.ticket = self.ticket(node).await?;
-            let line = serde_json::to_string(&job)? + "\n";
-            status = retry(|| handle.request("", line.clone().into())).await?;
-        }
-        let mut meter = Meter::new();
-        while let Status::Running(progress) = &status {
-            meter.show(&describe(
-                label,
-                &progress.phase.to_string(),
-                progress.done_bytes,
-                progress.total_bytes,
-            ));
-            status =
-                retry(|| handle.status()).await.context("the job may still be running: run this again")?;
-        }
-        self.running.replace(None);
-        if let Status::Failed(failure) = status {
-            return Err(failure.into());
-        }
-        let Status::Succeeded(outcome) = status else { bail!("its agent has restarted: run this again") };
-        Ok(outcome)
+    /// A node that can read the backup `id`.
+    pub(crate) async fn node_for(&self, id: &str) -> Result<String> {
+        self.holder(id)?.0.choose_node().await
     }
 
-    async fn find(&self, node: &str, name: &str) -> Result<(Handle, Status)> {
-        for attempt in 0..MAX_ATTEMPTS {
-            let handle = Handle {
-                client: self.client.clone(),
-                node: node.to_owned(),
-                id: format!("{name}-{attempt}"),
+    /// What `node` needs to read the directory `source` of the backup `id`.
+    pub(crate) async fn stored(&self, node: &str, id: String, source: String) -> Result<Box<Stored>> {
+        let (runner, id) = self.holder(&id)?;
+        runner.stored(node, id, source).await
+    }
+
+    /// Unpacks a backup on `node`, from the next repository if one fails or lacks files. It waits for the running job of this
+    /// name, if an earlier command has left one.
+    pub(crate) async fn restore(
+        &self,
+        node: &str,
+        name: &str,
+        task: &Restore,
+        label: &str,
+    ) -> Result<Outcome> {
+        loop {
+            let (runner, id) = self.holder(&task.snapshot)?;
+            let own = Task::Restore(Restore { snapshot: id.clone(), ..task.clone() });
+            let result = runner.run(node, name, own, label).await;
+            let Some(failure) = fault_of_repository(&result).filter(|_| self.drop_holder(&task.snapshot))
+            else {
+                return result;
             };
-            if let status @ (Status::Unknown | Status::Running(_)) = handle.status().await? {
-                return Ok((handle, status));
+            let message = format!("failed to restore the backup {:.8} of {label}: {failure}", task.snapshot);
+            errln!("warning: {}: {message}; trying the next repository", runner.place.location());
+            if failure.reason == Reason::Damaged {
+                runner.report_snapshot(&id, &message).await;
             }
         }
-        bail!("the job was tried {MAX_ATTEMPTS} times within an hour")
     }
 
-    /// What `node` needs to read the directory `source` of a snapshot.
-    pub(crate) async fn stored(&self, node: &str, snapshot: String, source: String) -> Result<Box<Stored>> {
-        Ok(Stored::new(self.repository.clone(), self.ticket(node).await?, snapshot, source))
+    /// Returns false, and keeps the holder, if it is the last one.
+    fn drop_holder(&self, id: &str) -> bool {
+        self.holders()
+            .get_mut(id)
+            .filter(|holders| holders.len() > 1)
+            .map(|holders| holders.remove(0))
+            .is_some()
     }
 
-    /// What lets `node` read a folder of another node.
-    async fn ticket(&self, node: &str) -> Result<Option<Ticket>> {
-        let Some(owner) = self.repository.node.as_deref().filter(|owner| *owner != node) else {
-            return Ok(None);
-        };
-        let grant = Grant::new(node, Purpose::ReadRepository { path: self.repository.location.clone() });
-        let answer =
-            agent::post(&self.client, owner, GRANT_PATH, &[], serde_json::to_vec(&grant)?.into()).await;
-        let answer = answer.with_context(|| format!("{owner} does not serve the repository"))?;
-        Ok(Some(serde_json::from_slice(&answer.collect_bytes().await?)?))
-    }
-
-    /// The folder's node, or else any that answers.
-    pub(crate) async fn choose_node(&self) -> Result<String> {
-        if let Some(owner) = &self.repository.node {
-            self.find(owner, "probe").await.with_context(|| {
-                format!(
-                    "the repository is on {owner}; if another node has that directory now, set that \
-                     node with `kubectl edit backupconfig {NAME}`"
-                )
-            })?;
-            return Ok(owner.clone());
+    /// Removes the backup `id` from every repository that has it.
+    pub(crate) async fn forget(&self, id: &str) -> Result<()> {
+        let holders = self.holders().get(id).cloned().unwrap_or_default();
+        for Holder { runner, id } in holders {
+            let task = Task::Forget { ids: vec![id], prune: false };
+            self.runners[runner].run_anywhere(task, "removing the backup").await?;
         }
-        let mut nodes = litek8s_client::list::<Node>(&self.client, Selector::all())
-            .await
-            .context("failed to list the nodes")?;
-        nodes.retain(|node| node.annotations().contains_key(DIRECTORY));
-        let mut names: Vec<String> = nodes.iter().map(Node::name_any).collect();
-        names.sort_by_key(|name| *name != self.preferred);
-        for name in names {
-            match self.find(&name, "probe").await {
-                Ok(_) => return Ok(name),
-                Err(error) => errln!("warning: failed to use {name}: {error:#}"),
-            }
+        Ok(())
+    }
+}
+
+async fn read_runner(
+    client: &Client,
+    running: &Running,
+    place: Place,
+    status: Option<BackupConfigStatus>,
+) -> Result<Runner> {
+    let name = format!("the Secret {SECRET_NAMESPACE}/{}", place.secret_name);
+    let secret = Api::<Secret>::namespaced(client.clone(), SECRET_NAMESPACE).get(&place.secret_name).await;
+    let data = secret.with_context(|| format!("failed to read {name}"))?.data.unwrap_or_default();
+    let runner = Runner::new(client, running, place, data.iter().map(|(key, value)| (key, &value.0)));
+    let runner = runner.with_context(|| format!("correct the BackupConfig or {name}"))?;
+    let mut runner = runner.preferring(status.as_ref().map(|status| status.node.clone()));
+    runner.status = status;
+    Ok(runner)
+}
+
+/// Why a restore may succeed from another repository.
+fn fault_of_repository(result: &Result<Outcome>) -> Option<Failure> {
+    match result {
+        Ok(outcome) if outcome.missing.is_empty() => None,
+        Ok(Outcome { missing, .. }) => {
+            let message = format!("the repository is damaged: {} of the files cannot be read", missing.count);
+            Some(Failure::new(Reason::Damaged, message))
         }
-        bail!("no node can open the repository: see `litek8s doctor`")
+        Err(error) => {
+            let failure = error.downcast_ref().cloned();
+            let failure = failure.unwrap_or_else(|| Failure::new(Reason::Failed, format!("{error:#}")));
+            let of_the_node = [Reason::NodeDiskFull, Reason::VolumeUnavailable, Reason::Cancelled];
+            Some(failure).filter(|failure| !of_the_node.contains(&failure.reason))
+        }
     }
 }

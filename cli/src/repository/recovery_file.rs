@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 const VERSION: u32 = 1;
-const KEYS: [&str; 6] = ["version", "cluster", "repository", "node", "secret", "earlierPassphrases"];
+const KEYS: [&str; 7] = ["version", "cluster", "repository", "node", "secret", "earlierPassphrases", "copy"];
 /// The file's name unless `--recovery-file` gives another.
 pub(crate) const DEFAULT_PATH: &str = "litek8s-recovery.yaml";
 const HEADER: &str = "\
@@ -44,6 +44,30 @@ pub struct RecoveryFile {
     /// The passphrases of older cluster snapshots, the most recent first.
     #[serde(default)]
     pub(crate) earlier_passphrases: Vec<String>,
+    /// The second repository. 0.4.0 warns of this key, and reads the rest.
+    pub(crate) copy: Option<RecoveryPlace>,
+}
+
+/// One repository of a recovery file.
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+pub struct RecoveryPlace {
+    /// As restic takes it.
+    #[serde(rename = "repository")]
+    pub location: String,
+    /// The node that has the directory, or that is in charge.
+    pub node: Option<String>,
+    /// The keys of its Secret.
+    pub secret: BTreeMap<String, String>,
+}
+
+impl RecoveryPlace {
+    fn lines(&self) -> Vec<String> {
+        let mut lines = vec![format!("repository: {}", quote(&self.location))];
+        lines.extend(self.node.iter().map(|node| format!("node: {}", quote(node))));
+        lines.push("secret:".to_owned());
+        lines.extend(self.secret.iter().map(|(key, value)| format!("  {key}: {}", quote(value))));
+        lines
+    }
 }
 
 #[derive(Deserialize)]
@@ -83,31 +107,39 @@ impl RecoveryFile {
         self.node.as_deref()
     }
 
+    /// The first repository, and then the second.
+    pub fn places(&self) -> Vec<RecoveryPlace> {
+        [self.first()].into_iter().chain(self.copy.clone()).collect()
+    }
+
+    fn first(&self) -> RecoveryPlace {
+        RecoveryPlace {
+            location: self.repository.clone(),
+            node: self.node.clone(),
+            secret: self.secret.clone(),
+        }
+    }
+
     fn parse(text: &str) -> Result<Self> {
         let Head { version } = document(text)?;
         ensure!(version == VERSION, "it has version {version}: use a newer release of litek8s");
         let file: Self = document(text)?;
-        file.open().context("it is incomplete")?;
+        // An incomplete second repository must not keep a restore from using the first.
+        Repository::new(&file.repository, file.node.as_deref(), &file.secret).context("it is incomplete")?;
         Ok(file)
     }
 
-    /// The repository, with the credentials that nodes may get.
-    pub(crate) fn open(&self) -> Result<Repository> {
-        Ok(Repository::new(&self.repository, self.node.as_deref(), &self.secret)?)
-    }
-
     pub(crate) fn to_text(&self) -> String {
-        let mut lines = vec![
-            format!("{HEADER}version: {VERSION}"),
-            format!("cluster: {}", quote(&self.cluster)),
-            format!("repository: {}", quote(&self.repository)),
-        ];
-        lines.extend(self.node.iter().map(|node| format!("node: {}", quote(node))));
-        lines.push("secret:".to_owned());
-        lines.extend(self.secret.iter().map(|(key, value)| format!("  {key}: {}", quote(value))));
+        let mut lines =
+            vec![format!("{HEADER}version: {VERSION}"), format!("cluster: {}", quote(&self.cluster))];
+        lines.extend(self.first().lines());
         if !self.earlier_passphrases.is_empty() {
             lines.push("earlierPassphrases:".to_owned());
             lines.extend(self.earlier_passphrases.iter().map(|it| format!("  - {}", quote(it))));
+        }
+        if let Some(copy) = &self.copy {
+            lines.push("copy:".to_owned());
+            lines.extend(copy.lines().iter().map(|line| format!("  {line}")));
         }
         lines.join("\n") + "\n"
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use litek8s_daemon::outln;
-use litek8s_protocol::backup::{Task, copies};
+use litek8s_protocol::backup::copies;
 use litek8s_protocol::local_path::standby;
 
 use super::consent::Consent;
@@ -100,8 +100,7 @@ fn check(point: &Point, others: &[&Point], volumes: &[Volume]) -> Result<()> {
 
 async fn discard(sources: &Sources, point: &Point) -> Result<()> {
     if let Some(snapshot) = &point.snapshot {
-        let task = Task::Forget { ids: vec![snapshot.clone()], prune: false };
-        return sources.jobs()?.run_anywhere(task, "removing the backup").await.map(drop);
+        return sources.jobs()?.forget(snapshot).await;
     }
     let path = if point.expires.is_some() { copies::ERASE_PATH } else { copies::DISCARD_PATH };
     reuse::change(&sources.client, point, path).await
@@ -123,6 +122,7 @@ mod tests {
             bytes: None,
             node: "a".to_owned(),
             snapshot: None,
+            repositories: Vec::new(),
             path: None,
             expires: None,
             damaged: false,

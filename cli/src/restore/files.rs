@@ -82,7 +82,7 @@ impl Selection<'_> {
                 let jobs = sources.jobs()?;
                 let node = match node {
                     Some(node) => node.to_owned(),
-                    None => jobs.choose_node().await?,
+                    None => jobs.node_for(&backup.id).await?,
                 };
                 let stored = jobs.stored(&node, backup.id.clone(), backup.path()).await?;
                 (node, Origin::Backup(stored))

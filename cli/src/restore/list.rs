@@ -55,6 +55,8 @@ impl List {
 
 fn row(point: &Point) -> [String; 8] {
     let or_unknown = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+    let stored =
+        Some(&point.repositories).filter(|it| !it.is_empty()).map(|it| format!("in {}", it.join(" and ")));
     [
         point.claim.clone(),
         point.id.clone(),
@@ -63,6 +65,6 @@ fn row(point: &Point) -> [String; 8] {
         or_unknown(point.age()),
         or_unknown(point.bytes.map(describe_size)),
         point.node.clone(),
-        point.notes().join("; "),
+        Vec::from_iter(point.notes().into_iter().chain(stored)).join("; "),
     ]
 }

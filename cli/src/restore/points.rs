@@ -75,6 +75,9 @@ pub(crate) struct Point {
     pub(crate) node: String,
     /// The full ID of a backup's restic snapshot.
     pub(crate) snapshot: Option<String>,
+    /// The repositories that have a backup, if the cluster knows several.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) repositories: Vec<String>,
     /// The entry of a copy.
     pub(crate) path: Option<String>,
     /// When the trash erases it.
@@ -96,7 +99,7 @@ fn whole_seconds<S: serde::Serializer>(time: &Option<Timestamp>, serializer: S) 
     time.map(Time).serialize(serializer)
 }
 
-/// By claim, the newest first. `described` is what the nodes have said about their copies, and `damaged` has short IDs.
+/// By claim, the newest first. `described` is what the nodes have said about their copies, and `damaged` has IDs or their beginnings.
 pub(super) fn collect(
     catalog: &Catalog,
     damaged: &[String],
@@ -104,7 +107,10 @@ pub(super) fn collect(
     described: &[(String, Directory)],
 ) -> Vec<Point> {
     let backups = catalog.backups.iter().filter(|it| !it.tags.server);
-    let backups = backups.map(|backup| Point::of_backup(backup, catalog.other_owner(backup), damaged));
+    let backups = backups.map(|backup| Point {
+        repositories: catalog.locations(backup),
+        ..Point::of_backup(backup, catalog.other_owner(backup), damaged)
+    });
     let copies = volumes.iter().filter_map(|volume| Point::of_volume(volume, volumes, catalog, described));
     let replaced = described.iter().filter_map(|(node, directory)| {
         let point =
@@ -143,6 +149,7 @@ impl Point {
             bytes: None,
             node: node.to_owned(),
             snapshot: None,
+            repositories: Vec::new(),
             path: Some(entry.to_owned()),
             expires: None,
             damaged: copies::is_partial(entry),

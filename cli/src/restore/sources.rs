@@ -50,13 +50,13 @@ impl Sources {
         };
         let (of_nodes, of_repository) = tokio::join!(of_nodes, open(client, running));
         let (silent, volumes, described) = of_nodes?;
-        let without = |repository| (repository, Catalog::new(Vec::new(), None), Vec::new());
-        let (repository, catalog, damaged) = match of_repository {
-            Ok(Some((jobs, catalog, damaged))) => (Repository::Open(Box::new(jobs)), catalog, damaged),
+        let without = |repository| (repository, Catalog::new(Vec::new(), None));
+        let (repository, catalog) = match of_repository {
+            Ok(Some((jobs, catalog))) => (Repository::Open(Box::new(jobs)), catalog),
             Ok(None) => without(Repository::NotSetUp),
             Err(error) => without(Repository::Unreadable(format!("{error:#}"))),
         };
-        let points = points::collect(&catalog, &damaged, &volumes, &described);
+        let points = points::collect(&catalog, &catalog.damaged, &volumes, &described);
         Ok(Self { client: client.clone(), volumes, catalog, repository, silent, points })
     }
 
@@ -180,16 +180,15 @@ impl Sources {
     }
 }
 
-/// The repository's backups, and the short IDs of the damaged ones. `None` if backups are not set up.
-async fn open(client: &Client, running: Running) -> Result<Option<(Jobs, Catalog, Vec<String>)>> {
-    let config = match Api::<BackupConfig>::all(client.clone()).get(NAME).await {
+/// The backups of the repositories, unless backups are not set up.
+async fn open(client: &Client, running: Running) -> Result<Option<(Jobs, Catalog)>> {
+    match Api::<BackupConfig>::all(client.clone()).get(NAME).await {
         Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),
-        result => result.context("failed to read the BackupConfig")?,
-    };
-    let damaged = config.status.as_ref().and_then(|status| Some(status.current_damage()?.snapshots.clone()));
+        result => drop(result.context("failed to read the BackupConfig")?),
+    }
     let jobs = Jobs::new(client.clone(), running).await?;
     let catalog = Catalog::read(&jobs).await?;
-    Ok(Some((jobs, catalog, damaged.unwrap_or_default())))
+    Ok(Some((jobs, catalog)))
 }
 
 /// The times and sizes of a node's copies. Without them, the copies are still listed.

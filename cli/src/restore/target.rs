@@ -10,7 +10,7 @@ use kube::{Api, Client, ResourceExt};
 use litek8s_daemon::{eprint, errln};
 use litek8s_protocol::backup::copies::PARTIAL_SUFFIX;
 use litek8s_protocol::backup::files::Paths;
-use litek8s_protocol::backup::{Failure, Reason, Snapshot, Task};
+use litek8s_protocol::backup::{Failure, Reason, Snapshot};
 use litek8s_protocol::local_path::inventory::GENERATION;
 use litek8s_protocol::local_path::transfer::Location;
 use litek8s_protocol::local_path::{self, CREATED, IMPORTED_PREFIX};
@@ -160,7 +160,7 @@ impl<'a> Target<'a> {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            match jobs.run(node, &name, Task::Restore(task.clone()), &claim.to_string()).await {
+            match jobs.restore(node, &name, &task, &claim.to_string()).await {
                 Err(error) if reason(&error) == Some(Reason::Unreachable) && attempts < MAX_ATTEMPTS => {
                     errln!("warning: {error}; retrying");
                     tokio::time::sleep(RETRY_INTERVAL).await;

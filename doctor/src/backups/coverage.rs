@@ -41,8 +41,8 @@ fn same_disk(config: &BackupConfig, status: &BackupConfigStatus) -> Option<Findi
          backups together",
         status.location
     );
-    let fix = "move the repository to another disk or machine, set its new location with `kubectl edit backupconfig \
-               default`, and run `litek8s backup run`";
+    let fix = "move the backups to another disk or machine with `litek8s backup init REPOSITORY`, or add a second \
+               repository there with `litek8s backup init --copy REPOSITORY`";
     Some(warning(title(config), "RepositoryOnSameDisk", message, fix))
 }
 

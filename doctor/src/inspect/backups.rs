@@ -75,8 +75,8 @@ impl Snapshot {
         }
         let volume = claim.spec.as_ref()?.volume_name.as_ref()?;
         self.volumes.named("", volume)?.annotations().get(local_path::NODE)?;
-        let (task, status) =
-            (self.backup_task(claim), self.backup_config().and_then(|it| it.status.as_ref()));
+        let best = self.backup_config().and_then(|it| it.status.as_ref()?.best(Some(&key(claim))));
+        let (task, status) = (self.backup_task(claim), best.map(|(status, _)| status));
         let state = task.zip(status).map(|(task, status)| status.state_of(task));
         Some(match task.and_then(|task| task.last_backup.as_ref()) {
             _ if backup::has_opted_out(claim.annotations()) => LastBackup::Excluded,

@@ -53,3 +53,13 @@ fn a_misspelt_key_is_found_and_the_file_still_opens() {
     assert_eq!(unknown_keys(&misspelt), [misspelt.lines().count()]);
     assert!(read(misspelt.as_bytes()).is_ok());
 }
+
+#[test]
+fn a_second_repository_is_added_below_the_released_keys() {
+    let mut file = read(RELEASED.as_bytes()).unwrap();
+    let (alone, secret) = (file.to_text(), [(PASSWORD_KEY.to_owned(), "other".to_owned())].into());
+    file.copy = Some(RecoveryPlace { location: "/copies".to_owned(), node: Some("pi".to_owned()), secret });
+    let text = file.to_text();
+    assert!(text.starts_with(&alone) && unknown_keys(&text).is_empty());
+    assert!(read(text.as_bytes()).unwrap() == file && file.places().len() == 2);
+}

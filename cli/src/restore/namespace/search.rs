@@ -22,7 +22,7 @@ use super::object::Saved;
 use crate::progress::{self, Meter};
 use crate::repository::catalog::{Catalog, Choice, describe};
 use crate::repository::credentials;
-use crate::repository::jobs::{self, Jobs};
+use crate::repository::jobs::Jobs;
 use crate::repository::recovery_file::{RecoveryFile, passphrase_in};
 use crate::restore::files::Answer;
 
@@ -67,12 +67,14 @@ impl<'a> Search<'a> {
     }
 
     async fn passphrases(&self) -> Result<Vec<String>> {
-        let spec = jobs::config(&self.jobs.client).await?.spec;
+        let place = self.jobs.config.place();
         let secret = Api::<Secret>::namespaced(self.jobs.client.clone(), SECRET_NAMESPACE)
-            .get(&spec.secret_name)
+            .get(&place.secret_name)
             .await;
-        let values =
-            credentials::from_secret(&spec.repository, &secret.context("failed to read the backup Secret")?)?;
+        let values = credentials::from_secret(
+            &place.repository,
+            &secret.context("failed to read the backup Secret")?,
+        )?;
         let mut passphrases = Vec::from_iter(passphrase_in(&values).cloned());
         if let Some(file) = &self.recovery_file {
             passphrases
@@ -84,7 +86,7 @@ impl<'a> Search<'a> {
 
     async fn download(&self, backup: &Snapshot, to: &mut File) -> Result<()> {
         let (directory, name) = SERVER_PATH.rsplit_once('/').unwrap_or_default();
-        let node = self.jobs.choose_node().await?;
+        let node = self.jobs.node_for(&backup.id).await?;
         let stored = self.jobs.stored(&node, backup.id.clone(), directory.to_owned()).await?;
         let request = Request::new(Origin::Backup(stored), vec![name.to_owned()], Action::Download);
         let (mut answer, mut meter) = (Answer::of(&self.jobs.client, &node, &request).await?, Meter::new());
