@@ -57,6 +57,7 @@ CHAPTERS = {
         ("Volumes", "volumes/volumes.py", "volumes"),
         ("Standby copies", "volumes/standbys.py", "standbys"),
         ("Backups", "volumes/volume_backups.py", "backups"),
+        ("A second repository", "volumes/volume_copies.py", "copies"),
         ("Restores", "volumes/volume_restores.py", "restores"),
     ],
     "Commands": [

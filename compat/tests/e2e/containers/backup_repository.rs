@@ -68,6 +68,9 @@ async fn a_vm_backs_up_to_a_folder_behind_nat_and_names_each_mistake() -> Result
     ensure!(test.metric()? > 0);
     let events = test.cluster.kubectl.ok(&["events", "--for=pvc/data"])?;
     ensure!(events.contains("BackedUp"), "{events}");
+    // The mistake stays in the spec, so the following runs show that the earlier settings are still in force.
+    test.configure(&json!({"repository": FOLDER, "node": "typo"}))?;
+    test.await_failure("Applied", "NoNode")?;
     damage::rot_and_repair(&test)?;
 
     test.secret(json!({"RESTIC_PASSWORD": format!("not-{PASSWORD}")}))?;

@@ -2,6 +2,8 @@
 
 #[path = "long/recovery.rs"]
 mod recovery;
+#[path = "long/repositories.rs"]
+mod repositories;
 
 use std::fs;
 

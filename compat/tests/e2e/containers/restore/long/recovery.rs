@@ -65,7 +65,7 @@ async fn a_restored_cluster_writes_nothing_until_it_is_confirmed() -> Result<()>
     owner.turn_backups_on()?;
     owner.run("cp litek8s-recovery.yaml first.yaml; rm litek8s-recovery.yaml; litek8s backup init")?;
     owner.run("cmp first.yaml litek8s-recovery.yaml")?;
-    owner.refused("litek8s backup init /elsewhere", "backups already go to")?;
+    owner.refused("litek8s backup init /elsewhere", "add --node")?;
     owner.run("sleep 1; date -u +%FT%T >monday; sleep 1")?;
     owner.run("kubectl create secret generic tuesday; litek8s backup init --new-passphrase")?;
 
