@@ -140,6 +140,9 @@ pub struct Options {
     /// Seconds that running requests get to finish when the server stops.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = litek8s_daemon::duration::seconds::<u64>)]
     pub shutdown_grace: u64,
+    /// All flags that the process was given, which the server records for a restore.
+    #[arg(skip)]
+    pub written_flags: Vec<String>,
 }
 
 /// Settings of the cluster. Those of the built-in controllers are named as the flags of kube-controller-manager.

@@ -374,6 +374,7 @@ impl Server {
             url: options.server.clone().filter(|_| raft.is_some() && joining.is_none()),
             follows_address: options.api_address().is_none()
                 && options.listen.first().is_some_and(|listen| listen.ip().is_unspecified()),
+            flags: options.written_flags.clone(),
             schedule,
             identities: Arc::new(identities),
             serving,

@@ -9,6 +9,7 @@
 mod admit;
 mod api_vip;
 mod converge;
+mod flags;
 mod live;
 mod mesh;
 mod moving;
@@ -29,6 +30,7 @@ use serde_json::{Value, json};
 pub(crate) use admit::{handles, remove, serve};
 pub(crate) use api_vip::report_api_vips;
 pub(crate) use converge::converge;
+pub(crate) use flags::record_flags;
 pub use litek8s_cluster::live::Live;
 pub use litek8s_cluster::protocol::SERVERS_PATH;
 pub use litek8s_cluster::shared::Shared;

@@ -2,6 +2,7 @@
 //! `--node-dir` also the agent of this machine.
 
 mod node;
+mod written_flags;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -26,10 +27,13 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::in_cluster_port::InClusterPort;
 use node::Node;
 pub(crate) use node::node_flags;
+use written_flags::WrittenFlags;
 
 /// The flags of the subcommand.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
+    #[command(flatten)]
+    written: WrittenFlags,
     #[command(flatten)]
     given: GivenFlags,
     #[command(flatten)]
@@ -94,7 +98,8 @@ fn ports_at_vip(server: &Server, node: Option<&agent::Options>) -> OpenPorts {
 
 /// Serves until `shutdown` is cancelled.
 pub(crate) async fn run(arguments: Arguments, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let Arguments { given, mut options, mut built_in, node, .. } = arguments;
+    let Arguments { written, given, mut options, mut built_in, node, .. } = arguments;
+    options.written_flags = written.0;
     options.node_name = options.node_name.or_else(|| agent::kept_name(node.dir.as_deref()?));
     arguments.in_cluster_port.add_to(&mut options.listen, !node.components.proxy.disable_loadbalancer_ports);
     options.tls_san.push(format!("kubernetes.default.svc.{}", node.components.dns.cluster_domain));

@@ -21,6 +21,7 @@ pub mod certificates;
 pub mod cluster_key;
 pub mod encryption;
 pub mod features;
+pub mod flags;
 pub mod health;
 pub mod introduction;
 pub mod join_tokens;

@@ -26,6 +26,8 @@ pub(super) struct Upkeep {
     pub(super) url: Option<String>,
     /// Whether the server has found its address by itself, and so follows when that changes.
     pub(super) follows_address: bool,
+    /// The flags that the server was given.
+    pub(super) flags: Vec<String>,
     pub(super) schedule: Option<Schedule>,
     pub(super) identities: Arc<Identities>,
     pub(super) serving: Arc<ServingCertificate>,
@@ -46,6 +48,7 @@ const PARTS: &[(&str, Part)] =
             false => Box::pin(u.stop.cancelled_owned()),
         }),
         ("records", |u| Box::pin(servers::keep_records(u.api, u.pending, u.stop))),
+        ("flags", |u| Box::pin(servers::record_flags(u.api, u.flags, u.stop))),
         ("api-vip", |u| Box::pin(servers::report_api_vips(u.api, u.stop))),
         ("definitions", |u| Box::pin(extensions::follow(u.api, u.stop))),
         ("aggregated-apis", |u| Box::pin(aggregation::learn(u.api, u.stop))),
