@@ -3,19 +3,23 @@
 //! The nodes do the work, so the command needs only the API. Each subcommand makes a plan that changes nothing, shows it, asks,
 //! and then applies it.
 
+mod alternatives;
 mod claim;
 #[cfg(target_os = "linux")]
 mod cluster;
 mod confirm;
 pub(crate) mod consent;
 mod discard;
+mod empty;
 mod failover;
 mod files;
 mod list;
 mod lost;
 mod namespace;
+mod placement;
 mod plan;
 mod points;
+pub mod rebuild;
 mod reuse;
 mod sources;
 mod target;

@@ -99,8 +99,8 @@ fn without_standby_fix(cluster: &Snapshot, claims: &[String]) -> Option<String> 
     let by_hand = claims.iter().filter(|it| cluster.backup_time(it).is_none()).map(|claim| {
         format!(
             "unpack an archive of your own on another node, because {claim} has no backup, and then run `litek8s volume \
-             rebind {claim} --node NODE --directory DIR --evict`; if the directory is empty, the application starts \
-             without its data"
+             rebind {claim} --node NODE --directory DIR --evict`; to start without its data, run `litek8s restore \
+             claim {claim} --node NODE --empty`"
         )
     });
     by_hand

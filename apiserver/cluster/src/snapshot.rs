@@ -3,6 +3,7 @@
 
 mod attachments;
 mod backup_settings;
+mod former_flags;
 pub mod lost;
 mod plan;
 mod source;

@@ -27,6 +27,8 @@ struct Run<'a> {
     survey: Survey<'a>,
     /// The machines that should match the file, but that this run cannot change.
     left_out: BTreeSet<usize>,
+    /// What a rebuild could not do, in sentences for the owner.
+    missing: Vec<String>,
 }
 
 /// How one round of planning and acting ended.
@@ -53,7 +55,16 @@ pub(crate) async fn run(path: &Path, options: &Apply) -> Result<()> {
     let recovery =
         recovery.map(|path| Recovery::read(path, options.repository.as_deref(), &file)).transpose()?;
     let survey = Survey::new(&file).await?;
-    let mut run = Run { options, release, recovery, registries, objects, survey, left_out: BTreeSet::new() };
+    let mut run = Run {
+        options,
+        release,
+        recovery,
+        registries,
+        objects,
+        survey,
+        left_out: BTreeSet::new(),
+        missing: Vec::new(),
+    };
     let result = run.converge().await;
     run.survey.unlock().await;
     result
@@ -74,17 +85,26 @@ impl Run<'_> {
         if let Outcome::Done(api) = outcome {
             let state = api.state().await?;
             self.forget_removed(&api, &state).await?;
-            report(&api, &state).await;
+            report(&state);
+            if self.recovery.is_none() {
+                warn_of_missing_claims(&api).await;
+            }
             context::merge(&self.survey, &api, self.options.kubeconfig.as_deref(), None, true).await?;
         }
         let names =
             Vec::from_iter(self.left_out.iter().map(|&it| self.survey.file.machines[it].name.as_str()));
-        ensure!(
-            names.is_empty(),
-            "left out: {}. When you have fixed the cause, run this command again to catch up",
-            names.join(", ")
-        );
-        Ok(())
+        let left_out = (!names.is_empty()).then(|| {
+            format!(
+                "left out: {}. When you have fixed the cause, run this command again to catch up",
+                names.join(", ")
+            )
+        });
+        if self.missing.is_empty() {
+            return left_out.map_or(Ok(()), |text| Err(anyhow!(text)));
+        }
+        let items =
+            self.missing.iter().chain(&left_out).map(|item| format!("\n- {}", item.replace('\n', "\n  ")));
+        bail!("the rebuild has finished, but these are still missing:{}", String::from_iter(items))
     }
 
     /// The facts of the machines that this run may change. It warns of each other one.
@@ -144,7 +164,8 @@ impl Run<'_> {
         }
         let (recovery, registries, objects) =
             (self.recovery.as_ref(), self.registries.as_ref(), &self.objects);
-        let steps = Steps { survey: &mut self.survey, situation, plan: &plan, recovery, registries, objects };
+        let (survey, missing) = (&mut self.survey, &mut self.missing);
+        let steps = Steps { survey, situation, plan: &plan, recovery, registries, objects, missing };
         let api = steps.run(api).await.map_err(|error| {
             anyhow!("{error:#}\nThe later steps were not begun. When you have fixed the cause, run this command again.")
         })?;
@@ -194,7 +215,8 @@ impl Run<'_> {
         }
         let Some((first, server)) = plan.installs().next().zip(entry(plan, api)) else { return Ok(()) };
         let restore = self.recovery.as_ref().filter(|_| first.kind == Kind::Restore);
-        checks::upload(&self.survey, situation, plan, restore.and_then(|recovery| recovery.keeper)).await?;
+        checks::upload(&self.survey, situation, plan.installs().map(|install| install.machine).collect())
+            .await?;
         let warnings = checks::check(&self.survey, situation, plan, server).await?;
         plan.warnings.extend(warnings);
         match restore {
@@ -230,7 +252,7 @@ fn entry(plan: &Plan, api: Option<&Api>) -> Option<usize> {
 }
 
 /// Says what is wrong in a cluster whose machines match the file.
-async fn report(api: &Api, state: &State) {
+fn report(state: &State) {
     let ready = state.nodes.values().filter(|node| node.is_ready).count();
     outln!("{ready} of {} nodes are Ready.", state.nodes.len());
     let nodes = state.nodes.iter().filter(|(_, node)| !node.is_ready).map(|(name, _)| name);
@@ -238,6 +260,9 @@ async fn report(api: &Api, state: &State) {
     for name in BTreeSet::from_iter(nodes.chain(members)) {
         errln!("warning: {name} is not healthy; `litek8s doctor` shows why");
     }
+}
+
+async fn warn_of_missing_claims(api: &Api) {
     let missing = missing_claims(api).await.unwrap_or_default();
     if !missing.is_empty() {
         errln!(

@@ -21,14 +21,12 @@ const NODE_GRACE: Duration = Duration::from_secs(75);
 const PER_NODE: [&str; 5] =
     ["cluster-domain", "default-local-storage-path", "disable-kube-proxy", "disable", "no-deploy"];
 
-/// Leaves the release in each machine's cache. `reader` needs it too, to read backups.
+/// Leaves the release in the cache of each of these machines.
 pub(crate) async fn upload(
     survey: &Survey<'_>,
     situation: &Situation<'_>,
-    plan: &Plan,
-    reader: Option<usize>,
+    indexes: BTreeSet<usize>,
 ) -> Result<()> {
-    let indexes = BTreeSet::from_iter(plan.installs().map(|install| install.machine).chain(reader));
     let architecture = |index: usize| survey.facts[index].as_ref().map(|facts| facts.architecture);
     let mut archives = BTreeMap::new();
     for name in BTreeSet::from_iter(indexes.iter().filter_map(|&index| architecture(index))) {

@@ -92,8 +92,8 @@ struct Apply {
     /// Rebuild reinstalled machines from the backups, with the file that `litek8s backup init` wrote
     #[arg(long, value_name = "FILE")]
     recovery_file: Option<PathBuf>,
-    /// Where the backup repository is now, if that differs from the recovery file. Write a directory
-    /// as MACHINE:/PATH
+    /// Read the cluster's snapshot only from this repository: one in the recovery file, or the place to
+    /// which the first one has moved. Write a directory as MACHINE:/PATH
     #[arg(long, value_name = "LOCATION", requires = "recovery_file")]
     repository: Option<String>,
     /// Install this release even on machines that run a newer one
@@ -112,7 +112,8 @@ impl Command {
     /// Runs the command until it is done, or until `interrupt`.
     ///
     /// # Errors
-    /// When the file is not valid, a check or a step fails, or a machine was left out.
+    /// When the file is not valid, a check or a step fails, a machine was left out, or a rebuild could not
+    /// restore everything.
     pub fn run(self, interrupt: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
         let work = async move {
             match self.action {

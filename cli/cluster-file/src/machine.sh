@@ -281,6 +281,14 @@ unpacked() { # ARGUMENTS...
     return $status
 }
 
+# Leaves out the next steps that the command prints for a restore by hand, because this run takes them itself.
+restore_cluster() { # ARGUMENTS...
+    result=0
+    printed=$(unpacked restore cluster "$@") || result=$?
+    printf '%s\n' "$printed" | sed '/^Next steps:/,$d'
+    return $result
+}
+
 is_foreign() { # Whether the archive is whole, and its binary does not start here.
     tar -tzf "$cache_dir/release.tar.gz" >/dev/null && ! unpacked --version
 }

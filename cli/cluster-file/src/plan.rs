@@ -265,7 +265,14 @@ impl<'a> Situation<'a> {
     }
 
     fn first_server(&self) -> Result<Install> {
-        if let Some(index) = self.file.servers().find(|&index| self.facts[index].is_none()) {
+        // A minority cannot run the cluster, so a rebuild does not wait for it. It joins again when it returns.
+        let machines = self.file.machines.iter().zip(self.facts);
+        let absent_voters =
+            machines.filter(|(machine, facts)| machine.role.votes() && facts.is_none()).count();
+        let may_be_absent = self.has_recovery_file && 2 * absent_voters < self.file.voters();
+        let first = self.file.servers().find(|&index| self.facts[index].is_some());
+        let absent = self.file.servers().find(|&index| self.facts[index].is_none());
+        if let Some(index) = absent.filter(|_| !may_be_absent || first.is_none()) {
             bail!(
                 "the server {} is unreachable, and no other one has the cluster. Try again when it is up, or take \
                  it out of the file if it is gone for good",
@@ -281,7 +288,7 @@ impl<'a> Situation<'a> {
              take them out of the file",
             members.join(", ")
         );
-        let index = self.file.servers().next().context("the file has no server")?;
+        let index = first.context("the file has no server")?;
         let (kind, reason) = match self.has_recovery_file {
             true => {
                 (Kind::Restore, "restore the cluster from its newest backup, with this machine as its server")

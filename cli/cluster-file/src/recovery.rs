@@ -1,20 +1,29 @@
-//! Rebuilds with the recovery file: the cluster's objects on an empty server, and then the volumes. The work is done by
-//! `litek8s restore` on the machines.
+//! Rebuilds with the recovery file: the cluster's objects on an empty server, and then the volumes.
+//!
+//! There is no mesh yet when the snapshot is needed. So a machine that reaches a repository reads the snapshot, which is
+//! encrypted, and it passes through this computer to the server.
 
+mod readers;
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use litek8s_cli::RecoveryFile;
-use litek8s_daemon::{outln, text};
+use litek8s_cli::restore::rebuild;
+use litek8s_daemon::{errln, outln, text};
 use serde_json::json;
 
 use crate::api::{Api, BACKUP_CONFIG};
+use crate::checks;
 use crate::file::ClusterFile;
-use crate::health::retry;
 use crate::host::{CACHE, Host};
 use crate::plan::Situation;
+use crate::release::is_before;
 use crate::session::join;
 use crate::survey::Survey;
+use readers::{Readers, Repository};
 
 const SNAPSHOT: &str = "cluster.snap";
 
@@ -22,56 +31,57 @@ pub(crate) struct Recovery {
     content: Vec<u8>,
     /// The UID of the cluster that it belongs to.
     pub(crate) cluster: String,
-    repository: String,
-    /// The machine that has the repository, if that is a directory.
-    pub(crate) keeper: Option<usize>,
+    /// The first repository comes first.
+    repositories: Vec<Repository>,
+    /// Whether `--repository` names a place that the recovery file does not.
     has_moved: bool,
+    /// It is read only once, so the server gets the backup that the plan has shown.
+    snapshot: OnceCell<Snapshot>,
+}
+
+struct Snapshot {
+    content: Vec<u8>,
+    /// The location of its repository.
+    repository: String,
+    /// When its backup was made, in RFC 3339 and UTC.
+    time: String,
 }
 
 impl Recovery {
-    pub(crate) fn read(path: &Path, moved_to: Option<&str>, file: &ClusterFile) -> Result<Self> {
+    /// `only` is the value of `--repository`.
+    pub(crate) fn read(path: &Path, only: Option<&str>, file: &ClusterFile) -> Result<Self> {
         let recovery = RecoveryFile::read(path)?;
-        let (repository, node) = match moved_to.map(|location| (location, location.split_once(':'))) {
-            Some((_, Some((name, path)))) if path.starts_with('/') && file.position(name).is_some() => {
-                (path, Some(name))
-            }
-            Some((location, _)) => (location, recovery.node().filter(|_| location.starts_with('/'))),
-            None => (recovery.repository(), recovery.node()),
-        };
-        let keeper = match repository.starts_with('/') {
-            true => Some(node.and_then(|name| file.position(name)).with_context(|| {
-                format!("the repository {repository} is on no machine of the file: pass --repository MACHINE:/PATH")
-            })?),
-            false => None,
-        };
+        let known =
+            recovery.places().into_iter().map(|it| Repository { location: it.location, node: it.node });
+        let (repositories, has_moved) = readers::select(known.collect(), only, file);
         Ok(Self {
             content: text::read_bytes(path)?,
             cluster: recovery.cluster().to_owned(),
-            repository: repository.to_owned(),
-            keeper,
-            has_moved: moved_to.is_some(),
+            repositories,
+            has_moved,
+            snapshot: OnceCell::new(),
         })
     }
 
-    /// Prints what a restore on `server` would do. This shows that the repository opens, and changes nothing.
+    /// Prints what a restore on `server` would do. This shows that a repository opens, and changes nothing.
     pub(crate) async fn preview(
         &self,
         survey: &Survey<'_>,
         situation: &Situation<'_>,
         server: usize,
     ) -> Result<()> {
-        let reader = self.keeper.unwrap_or(server);
-        if survey.facts[reader].as_ref().is_some_and(|facts| !facts.has_restic) {
-            survey.host(reader)?.say("the backups will be read once restic is installed");
+        let readers = self.readers(survey, situation, server).await;
+        let firsts = readers.iter().filter_map(|it| it.machines.first());
+        let lacks_restic =
+            |index: &&usize| situation.facts[**index].as_ref().is_some_and(|it| !it.has_restic);
+        if let Some(&index) = firsts.clone().find(lacks_restic) {
+            survey.host(index)?.say("the backups will be read once restic is installed");
             return Ok(());
         }
         let mut commands = self.prepare(survey, situation, server, "--dry-run").await?;
         commands.insert(0, "each".to_owned());
-        let log = survey.host(server)?.run("reading the backup", &commands).await;
-        let log = log.context("the cluster cannot be restored")?;
-        log.lines()
-            .filter(|line| line.starts_with("warning") || line.contains(" backup "))
-            .for_each(|line| outln!("{line}"));
+        let log = survey.host(server)?.run("checking the backup", &commands).await;
+        print_warnings(&log.context("the cluster cannot be restored")?);
         Ok(())
     }
 
@@ -84,69 +94,141 @@ impl Recovery {
         consent: &str,
     ) -> Result<Vec<String>> {
         let (host, machine) = (survey.host(server)?, &survey.file.machines[server]);
-        let bring_restic = |index: usize| {
-            let facts = survey.facts[index].as_ref().context("it is unreachable")?;
-            join(&["bring_restic", situation.release.sum(facts.architecture)?])
-        };
-        let mut commands = Vec::new();
-        let source = match self.keeper.filter(|keeper| *keeper != server) {
-            // The server may have no way to the machine with the directory, so the snapshot passes through this one.
-            Some(index) => {
-                let keeper = survey.host(index).context("the backups are out of reach")?;
-                let snapshot = self.export(keeper, bring_restic(index)?).await;
-                host.upload_bytes(
-                    SNAPSHOT,
-                    &snapshot.with_context(|| format!("failed to read the backups on {}", keeper.name))?,
-                )
-                .await?;
-                format!("--snapshot={CACHE}/{SNAPSHOT}")
-            }
+        let snapshot = match self.snapshot.get() {
+            Some(snapshot) => snapshot,
             None => {
-                commands.push(bring_restic(server)?);
-                format!("--repository={}", self.repository)
+                let newest = self.read_newest(survey, situation, server).await?;
+                self.snapshot.get_or_init(|| newest)
             }
         };
-        let mut restore = self.restore_command(host, source).await?;
-        restore.extend([format!("--node-name={}", machine.name), consent.to_owned()]);
+        host.upload_bytes(SNAPSHOT, &snapshot.content).await?;
+        let mut restore = self.restore_command(host).await?;
+        restore.extend([format!("--snapshot={CACHE}/{SNAPSHOT}"), format!("--node-name={}", machine.name)]);
+        // 0.4.0 refuses both flags together.
+        if !is_before(&situation.release.version, "0.5.0-0") {
+            restore.push(format!("--repository={}", snapshot.repository));
+        }
+        restore.push(consent.to_owned());
         restore.extend(machine.is_node().then(|| format!("--lost={}", machine.name)));
         restore.extend(machine.setting("data-dir").map(|directory| format!("--data-dir={directory}")));
-        commands.extend([join(&restore)?, join(&["discard", SNAPSHOT])?]);
-        Ok(commands)
+        Ok(vec![join(&restore)?, join(&["discard", SNAPSHOT])?])
     }
 
-    async fn restore_command(&self, host: &Host, source: String) -> Result<Vec<String>> {
-        let file = format!("--recovery-file={}", host.save_secret("recovery", &self.content).await?);
-        Ok(["unpacked", "restore", "cluster"].map(str::to_owned).into_iter().chain([file, source]).collect())
+    async fn readers(
+        &self,
+        survey: &Survey<'_>,
+        situation: &Situation<'_>,
+        server: usize,
+    ) -> Vec<Readers<'_>> {
+        let each = self.repositories.iter().map(|it| Readers::find(it, survey, situation, server));
+        let mut all = futures::future::join_all(each).await;
+        all.sort_by_key(|it| !it.has_answered);
+        all
     }
 
-    async fn export(&self, keeper: &Host, bring_restic: String) -> Result<Vec<u8>> {
-        let mut export = self.restore_command(keeper, format!("--repository={}", self.repository)).await?;
-        export.push(format!("--export={CACHE}/{SNAPSHOT}"));
-        let commands = ["each".to_owned(), bring_restic, join(&["discard", SNAPSHOT])?, join(&export)?];
-        let log = keeper.run("reading the backups", &commands).await?;
-        let saved = log.lines().find_map(|line| line.strip_prefix("saved ")?.rsplit_once(" to "));
-        keeper.say(format_args!("read {}", saved.map_or("the newest backup", |(backup, _)| backup)));
-        let snapshot = keeper.download(SNAPSHOT).await?;
-        keeper.call(&["discard", SNAPSHOT]).await?;
-        Ok(snapshot)
-    }
-
-    pub(crate) async fn restore_claims(&self, api: &Api, file: &ClusterFile) -> Result<()> {
-        if self.has_moved {
-            let node = self.keeper.map(|index| &file.machines[index].name);
-            api.patch(BACKUP_CONFIG, &json!({"spec": {"repository": self.repository, "node": node}})).await?;
+    /// Either repository can have the newer backup, because the second one is written while the first is away.
+    async fn read_newest(
+        &self,
+        survey: &Survey<'_>,
+        situation: &Situation<'_>,
+        server: usize,
+    ) -> Result<Snapshot> {
+        let (mut newest, mut failures) = (None::<Snapshot>, Vec::new());
+        for Readers { repository, machines, has_answered } in self.readers(survey, situation, server).await {
+            // Only a repository that is needed is waited for.
+            let machines = if has_answered || newest.is_none() { machines } else { Vec::new() };
+            let (mut causes, mut read) = (Vec::new(), None);
+            for index in machines {
+                match self.export(survey, situation, index, &repository.location).await {
+                    Ok(snapshot) => read = Some(snapshot),
+                    Err(error) => causes.push(format!("on {}: {error:#}", survey.file.machines[index].name)),
+                }
+                if read.is_some() {
+                    break;
+                }
+            }
+            match read {
+                Some(read) if newest.as_ref().is_none_or(|it| it.time < read.time) => newest = Some(read),
+                Some(_) => {}
+                None if causes.is_empty() => failures.push(repository.describe_absence()),
+                None => {
+                    failures.push(format!("failed to read {} {}", repository.location, causes.join("\n")))
+                }
+            }
         }
-        // Only a node can say that it has no newer data than the backup.
-        retry("every node to report its volumes", async || {
-            let (_, warnings) = api.volumes().await?;
-            ensure!(warnings.trim().is_empty(), "{}", warnings.trim());
-            Ok(())
-        })
-        .await?;
+        let Some(newest) = newest else { bail!("no repository can be read:\n{}", failures.join("\n")) };
+        failures.iter().for_each(|failure| errln!("warning: {failure}"));
+        outln!("The cluster is restored from its backup of {} in {}.", newest.time, newest.repository);
+        Ok(newest)
+    }
+
+    async fn restore_command(&self, host: &Host) -> Result<Vec<String>> {
+        let file = host.save_secret("recovery", &self.content).await?;
+        Ok(vec!["restore_cluster".to_owned(), format!("--recovery-file={file}")])
+    }
+
+    /// Has one machine read the newest snapshot of a repository.
+    async fn export(
+        &self,
+        survey: &Survey<'_>,
+        situation: &Situation<'_>,
+        index: usize,
+        repository: &str,
+    ) -> Result<Snapshot> {
+        let (host, facts) = (survey.host(index)?, situation.facts[index].as_ref().context("it is left out")?);
+        checks::upload(survey, situation, [index].into()).await?;
+        let mut export = self.restore_command(host).await?;
+        export.extend([format!("--repository={repository}"), format!("--export={CACHE}/{SNAPSHOT}")]);
+        let bring_restic = join(&["bring_restic", situation.release.sum(facts.architecture)?])?;
+        let commands = ["each".to_owned(), bring_restic, join(&["discard", SNAPSHOT])?, join(&export)?];
+        let log = host.run("reading the backups", &commands).await?;
+        let (backup, time) = saved_backup(&log).context("it has not said which backup it has read")?;
+        host.say(format_args!("read {backup} from {repository}"));
+        print_warnings(&log);
+        let content = host.download(SNAPSHOT).await?;
+        host.call(&["discard", SNAPSHOT]).await?;
+        Ok(Snapshot { content, repository: repository.to_owned(), time: time.to_owned() })
+    }
+
+    /// Returns what is still missing afterwards. `running` names the machines that this run has reached.
+    pub(crate) async fn restore_claims(&self, api: &Api, running: BTreeSet<String>) -> Result<Vec<String>> {
+        if let Some(Repository { location, node }) = self.repositories.first().filter(|_| self.has_moved) {
+            api.patch(BACKUP_CONFIG, &json!({"spec": {"repository": location, "node": node}})).await?;
+        }
         outln!("restoring the volumes");
-        let log =
-            api.host.run("restoring the volumes", &api.admin_command("restore claim --missing --yes")).await;
-        log.context("failed to restore the volumes")?.lines().for_each(|line| outln!("  {line}"));
-        Ok(())
+        rebuild::restore_volumes(api.client(), running).await.context("failed to restore the volumes")
+    }
+}
+
+/// Warns of the flags that the servers have lost, which were set by hand and not by the file.
+pub(crate) async fn warn_of_lost_flags(api: &Api) {
+    match rebuild::lost_flags(api.client()).await {
+        Ok(lost) => lost.iter().for_each(|(server, flags)| {
+            errln!(
+                "warning: {server} had flags that the file does not give it: {}. To get them back, add them to its \
+                 `settings` without the dashes, and apply the file again",
+                flags.join(" ")
+            );
+        }),
+        Err(error) => errln!("warning: {error:#}"),
+    }
+}
+
+fn print_warnings(log: &str) {
+    log.lines().filter(|line| line.starts_with("warning")).for_each(|line| errln!("{line}"));
+}
+
+/// The backup and its time in the line `saved the backup ID of TIME (AGE, SIZE) to FILE`.
+fn saved_backup(log: &str) -> Option<(&str, &str)> {
+    let (backup, _) = log.lines().find_map(|line| line.strip_prefix("saved ")?.rsplit_once(" to "))?;
+    Some((backup, backup.split_once(" of ")?.1.split(' ').next()?))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_time_of_a_backup_is_read_from_the_log() {
+        let log = "reading\nsaved the backup 1a of 2026-03-01T03:00:00Z (2h old, 1 MiB) to /cluster.snap\n";
+        assert_eq!(super::saved_backup(log).unwrap().1, "2026-03-01T03:00:00Z");
     }
 }

@@ -1,9 +1,10 @@
-//! Carries out a plan. It checks the cluster's health after each step, and stops at the first failure.
+//! Carries out a plan. It checks the cluster's health after each step, and stops at the first failure. Only a rebuild
+//! goes on after an agent or a volume has failed, because the other applications are down until it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
-use litek8s_daemon::outln;
+use litek8s_daemon::{errln, outln};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -15,7 +16,7 @@ use crate::health::{Expected, retry};
 use crate::host::Host;
 use crate::objects::Objects;
 use crate::plan::{Install, Kind, Plan, RegistriesChange, Situation};
-use crate::recovery::Recovery;
+use crate::recovery::{self, Recovery};
 use crate::session::{Lost, join};
 use crate::survey::Survey;
 use crate::{nodes, tokens};
@@ -28,6 +29,8 @@ pub(crate) struct Steps<'a, 'f> {
     pub(crate) recovery: Option<&'a Recovery>,
     pub(crate) registries: Option<&'a RegistryFiles>,
     pub(crate) objects: &'a Objects,
+    /// What a rebuild could not do, in sentences for the owner.
+    pub(crate) missing: &'a mut Vec<String>,
 }
 
 impl Steps<'_, '_> {
@@ -44,24 +47,44 @@ impl Steps<'_, '_> {
                 api = self.survey.connect(Some(install.machine)).await?;
             }
             let done = self.restart(install, &mut api).await;
-            done.map_err(|error| self.with_way_back(error, install, snapshot.as_deref()))?;
+            let done = done.map_err(|error| self.with_way_back(error, install, snapshot.as_deref()));
+            if self.situation.role(install).votes() { done? } else { self.unless_rebuilding(done)? }
         }
-        self.join_agents(&api).await?;
+        let joined = self.join_agents(&api).await;
+        self.unless_rebuilding(joined)?;
         if self.plan.installs().any(|it| it.kind.needs_token() && !self.situation.role(it).votes()) {
             tokens::delete_all(&api).await?;
         }
-        self.change_nodes(&api).await?;
+        let changed = self.change_nodes(&api).await;
+        self.unless_rebuilding(changed)?;
         if let Some(recovery) = self.recovery.filter(|_| self.plan.restores_claims) {
-            recovery.restore_claims(&api, self.situation.file).await?;
+            let running = self.situation.reachable().map(|(_, machine, _)| machine.name.clone()).collect();
+            let left = recovery.restore_claims(&api, running).await.map(|left| self.missing.extend(left));
+            self.unless_rebuilding(left)?;
         }
         if self.plan.confirms {
             let reply = api.litek8s("restore confirm --yes").await?;
             reply.errors.lines().for_each(|warning| outln!("{warning}"));
             outln!("confirmed the restore; backups resume");
+            recovery::warn_of_lost_flags(&api).await;
         }
         // After the volumes have been restored, so that no application starts on an empty one.
-        self.objects.apply(&api, self.plan).await?;
+        let applied = self.objects.apply(&api, self.plan).await;
+        self.unless_rebuilding(applied)?;
         Ok(api)
+    }
+
+    /// Passes a failure on, unless the cluster is being rebuilt. Then the failure goes into the final list.
+    fn unless_rebuilding(&mut self, result: Result<()>) -> Result<()> {
+        match result {
+            Err(error) if self.plan.confirms => {
+                errln!("warning: {error:#}");
+                self.missing
+                    .push(format!("{error:#}\nWhen you have fixed the cause, run this command again"));
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     async fn start(&mut self) -> Result<Api> {

@@ -4,9 +4,9 @@ use anyhow::Result;
 use kube::Client;
 
 use super::consent::Consent;
+use super::placement::Placement;
 use super::plan::{Plan, Request};
 use super::sources::Sources;
-use super::target::Placement;
 use super::when::When;
 use super::{failover, lost};
 use crate::bind::Claim;
@@ -19,7 +19,7 @@ pub(super) struct RestoreClaims {
     #[arg(value_name = "[NAMESPACE/]NAME", value_parser = Claim::parse, required_unless_present = "missing")]
     claims: Vec<Claim>,
     /// Restore every PVC whose data is on a lost node or on none, from its standby or its backup, in
-    /// all namespaces unless -n is given
+    /// all namespaces unless -n is given. A PVC that is excluded from backups starts empty
     #[arg(long, conflicts_with_all = ["claims", "other"])]
     missing: bool,
     /// With --missing, restore only the PVCs that were on this node
@@ -36,16 +36,34 @@ pub(super) struct RestoreClaims {
     /// exits with an error
     #[arg(long)]
     partial: bool,
+    /// Give the PVCs new, empty directories instead of restoring them. Any data that they have is kept
+    /// as a restore point
+    #[arg(long, conflicts_with_all = ["missing", "other", "at", "points", "partial"])]
+    empty: bool,
     #[command(flatten)]
     consent: Consent,
 }
 
 impl RestoreClaims {
     pub(super) async fn run(self, client: &Client, namespace: Option<&str>, running: Running) -> Result<()> {
-        let Self { claims, missing, from, other, when, placement, partial, consent } = self;
+        let Self { claims, missing, from, other, when, placement, partial, empty, consent } = self;
         let namespace = namespace.map(str::to_owned);
-        let mut request = Request { claims, into: other, namespace, from, when, placement, partial };
-        let handled = failover::restore(client, &request, consent).await?;
+        let mut request = Request {
+            claims,
+            into: other,
+            namespace,
+            from,
+            when,
+            placement,
+            partial,
+            empty,
+            ..Request::default()
+        };
+        let handled = if empty {
+            failover::Handled::default()
+        } else {
+            failover::restore(client, &request, consent).await?
+        };
         if missing && handled.has_lost_node {
             return Ok(());
         }

@@ -1,40 +1,60 @@
 //! `litek8s restore claim --missing`. Data counts as lost only when every node has said that it has
 //! none: a volume may have moved, or its claim been made again, since the snapshot from which the server was restored.
+//!
+//! A [rebuild](super::rebuild) leaves out the nodes that are off. Any data that they have stays a restore point.
+
+mod claim;
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client};
 use litek8s_client::Selector;
 use litek8s_client::local_volumes::UNMEASURED_PATH;
-use litek8s_crds::backup::has_opted_out;
 use litek8s_daemon::{errln, outln};
-use litek8s_doctor::inspect::Standby;
-use litek8s_protocol::backup::{Snapshot, copies};
-use litek8s_protocol::local_path::standby::State;
-use litek8s_protocol::local_path::transfer::Location;
+use litek8s_protocol::backup::Snapshot;
 
 use super::consent::Consent;
-use super::plan::{Plan, Request};
+use super::empty::Empty;
+use super::plan::{Plan, Request, Step};
 use super::sources::Sources;
-use super::target::{Placement, Target};
+use super::target::Target;
 use crate::agent;
 use crate::bind::Claim;
 use crate::inventory::{self, Data, Volume};
-use crate::repository::catalog::{Catalog, Choice, is_same_moment};
+use crate::repository::catalog::{Choice, is_same_moment};
 use crate::repository::jobs::{Running, retry};
+use claim::Lost;
 
-/// A bound claim whose directory is gone or outdated, or whose Node is gone.
-struct Lost<'a> {
-    claim: Claim,
-    volume: &'a Volume,
-    has_opted_out: bool,
-    /// Directories with a claim's data that no volume names. Those that seem superseded count too: an agent that reports
-    /// no generations has those of the snapshot until it has written its Node again.
-    copies: Vec<&'a Volume>,
+/// Claims that were to be restored together, and why they were not.
+pub(super) struct Unrestored {
+    claims: Vec<String>,
+    cause: String,
 }
+
+impl Unrestored {
+    /// Also prints the error.
+    fn report(group: &[&Lost<'_>], error: &anyhow::Error) -> Self {
+        errln!("error: {error:#}");
+        Self { claims: group.iter().map(|it| it.claim.to_string()).collect(), cause: format!("{error:#}") }
+    }
+}
+
+impl std::fmt::Display for Unrestored {
+    /// The cause, with a command unless the cause has one.
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.cause)?;
+        if ["run `litek8s ", "run `kubectl "].iter().any(|command| self.cause.contains(command)) {
+            return Ok(());
+        }
+        write!(formatter, ". To try again, run `litek8s restore claim {}`", self.claims.join(" "))
+    }
+}
+
+/// Claims that are restored together, each from its backup. A claim without one starts empty.
+type Group<'a> = Vec<(&'a Lost<'a>, Option<&'a Snapshot>)>;
 
 /// Restores every lost claim from its backup, except those that are `handled` by their standbys. An application that
 /// fails keeps no other one waiting.
@@ -47,8 +67,8 @@ pub(crate) async fn restore(
 ) -> Result<()> {
     // Silent nodes are waited for, but a wrong kubeconfig should fail at once.
     litek8s_client::list::<Node>(client, Selector::all()).await.context("failed to list the nodes")?;
-    let all = inventory(client).await?;
-    let mut lost = find(client, &all, request.namespace.as_deref(), request.from.as_deref()).await?;
+    let all = inventory(client, request).await?;
+    let mut lost = find(client, &all, request).await?;
     lost.retain(|it| !handled.contains(&it.claim.to_string()));
     if lost.is_empty() {
         let scope = request.from.as_ref().map(|node| format!(" on the node {node:?}")).unwrap_or_default();
@@ -57,73 +77,96 @@ pub(crate) async fn restore(
         return Ok(());
     }
     let sources = Sources::read(client, running).await?;
-    if lost.iter().all(|it| it.standby().is_none()) {
-        sources.jobs()?;
-    }
-    let (mut plans, mut planned) = (Vec::new(), 0);
-    for group in choose(&lost, &sources.catalog, &request.when.choice()) {
-        let plan = async {
-            let mut targets = Vec::new();
-            for (lost, backup) in group {
-                let placement = lost.placement(&request.placement);
-                targets.push(Target::plan(client, &all, lost.claim.clone(), backup, &placement).await?);
-            }
-            let plan = Plan::of_lost(&sources, &all, request, targets);
-            plan.print().await.map(|()| plan)
-        };
-        match plan.await {
-            Ok(plan) => {
-                planned += plan.len();
-                plans.push(plan);
-            }
-            Err(error) => errln!("error: {error:#}"),
-        }
-    }
-    let mut left = lost.len() - planned;
-    if !plans.is_empty() && consent.ask().await? {
-        for plan in &plans {
-            if let Err(error) = plan.apply().await {
-                errln!("error: {error:#}");
-                left += plan.len();
-            }
-        }
-    }
+    let left = restore_each(&sources, &all, &lost, request, consent).await?;
+    let left: usize = left.iter().map(|it| it.claims.len()).sum();
     ensure!(left == 0, "{left} of {} PVCs were not restored, or not completely", lost.len());
     Ok(())
 }
 
-/// The claims that have a backup, in groups that were frozen together. The smallest group is first, so that most
-/// applications are back soon.
+/// Shows the plans, asks, and carries them out. It fails only without consent.
+pub(super) async fn restore_each(
+    sources: &Sources,
+    all: &[Volume],
+    lost: &[Lost<'_>],
+    request: &Request,
+    consent: Consent,
+) -> Result<Vec<Unrestored>> {
+    let (groups, mut left) = choose(lost, sources, &request.when.choice());
+    let mut plans = Vec::new();
+    for group in groups {
+        let claims = Vec::from_iter(group.iter().map(|(lost, _)| *lost));
+        match plan(sources, all, request, group).await {
+            Ok(plan) => plans.push((claims, plan)),
+            Err(error) => left.push(Unrestored::report(&claims, &error)),
+        }
+    }
+    if !plans.is_empty() && consent.ask().await? {
+        for (claims, plan) in &plans {
+            if let Err(error) = plan.apply().await {
+                left.push(Unrestored::report(claims, &error));
+            }
+        }
+    }
+    Ok(left)
+}
+
+async fn plan<'a>(
+    sources: &'a Sources,
+    all: &'a [Volume],
+    request: &Request,
+    group: Group<'a>,
+) -> Result<Plan<'a>> {
+    let mut steps = Vec::new();
+    for (lost, backup) in group {
+        let (client, claim, placement) =
+            (&sources.client, lost.claim.clone(), lost.placement(&request.placement));
+        steps.push(match backup {
+            Some(backup) => Step::Unpack(Target::plan(client, all, claim, backup, &placement).await?),
+            None => Step::Empty(Empty::plan(client, all, claim, &placement).await?),
+        });
+    }
+    let plan = Plan::of_lost(sources, all, request, steps);
+    plan.print().await?;
+    Ok(plan)
+}
+
+/// Claims that were frozen together form a group. The smallest group is first, so that most applications are back soon.
 fn choose<'a>(
     lost: &'a [Lost<'a>],
-    catalog: &'a Catalog,
+    sources: &'a Sources,
     choice: &Choice,
-) -> Vec<Vec<(&'a Lost<'a>, &'a Snapshot)>> {
-    let (mut claims, mut backups) = (Vec::new(), Vec::new());
+) -> (Vec<Group<'a>>, Vec<Unrestored>) {
+    let (mut groups, mut claims, mut backups, mut left) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for claim in lost {
-        match claim.backup(catalog, choice) {
-            Ok(backup) => {
+        match claim.backup(sources, choice) {
+            Ok(Some(backup)) => {
                 claims.push(claim);
                 backups.push(backup);
             }
-            Err(error) => errln!("error: {error:#}"),
+            Ok(None) => groups.push(vec![(claim, None)]),
+            Err(error) => left.push(Unrestored::report(&[claim], &error)),
         }
     }
-    catalog.align(&mut backups);
+    sources.catalog.align(&mut backups);
     let mut chosen = Vec::from_iter(claims.into_iter().zip(backups));
     chosen.sort_by_key(|(_, backup)| (backup.tags.node.clone(), backup.tags.moment.clone()));
-    let mut groups = Vec::from_iter(chosen.chunk_by(|a, b| is_same_moment(a.1, b.1)).map(<[_]>::to_vec));
-    groups.sort_by_key(|group| group.iter().map(|(_, backup)| backup.tags.bytes).max());
-    groups
+    for frozen in chosen.chunk_by(|a, b| is_same_moment(a.1, b.1)) {
+        groups.push(frozen.iter().map(|&(claim, backup)| (claim, Some(backup))).collect());
+    }
+    groups.sort_by_key(|group| group.iter().filter_map(|(_, backup)| backup.map(|it| it.tags.bytes)).max());
+    (groups, left)
 }
 
-/// All volumes, once every node answers. So only those of a deleted Node are [`Data::Unknown`].
-async fn inventory(client: &Client) -> Result<Vec<Volume>> {
+/// All volumes, once every node answers that is not left out. Only the volumes of those and of deleted Nodes are
+/// [`Data::Unknown`].
+pub(super) async fn inventory(client: &Client, request: &Request) -> Result<Vec<Volume>> {
     let read = || async {
         let nodes = litek8s_client::list::<Node>(client, Selector::all())
             .await
             .context("failed to list the nodes")?;
-        let reports = try_join_all(inventory::with_volumes(&nodes).map(|name| async move {
+        let asked =
+            Vec::from_iter(inventory::with_volumes(&nodes).filter(|name| !request.left_out.contains(name)));
+        let reports = try_join_all(asked.into_iter().map(|name| async move {
             inventory::directories(client, &name, UNMEASURED_PATH).await.map(|it| (name, it))
         }));
         let reports = reports.await?.into_iter().collect();
@@ -136,34 +179,22 @@ async fn inventory(client: &Client) -> Result<Vec<Volume>> {
     )
 }
 
-/// Those of `namespace`, and of the node `from`.
-async fn find<'a>(
-    client: &Client,
-    all: &'a [Volume],
-    namespace: Option<&str>,
-    from: Option<&str>,
-) -> Result<Vec<Lost<'a>>> {
+/// The lost claims that the request selects.
+pub(super) async fn find<'a>(client: &Client, all: &'a [Volume], request: &Request) -> Result<Vec<Lost<'a>>> {
     let mut lost = Vec::new();
     for volume in all {
         let Some(claim) = volume.claim.as_deref().and_then(|claim| Claim::parse(claim).ok()) else {
             continue;
         };
         let is_selected = volume.phase.as_deref() == Some("Bound")
-            && from.is_none_or(|node| node == volume.node)
-            && namespace.is_none_or(|namespace| namespace == claim.namespace);
+            && !request.left_out.contains(&volume.node)
+            && request.from.as_ref().is_none_or(|node| *node == volume.node)
+            && request.namespace.as_ref().is_none_or(|namespace| *namespace == claim.namespace);
         if is_selected && is_gone(client, volume).await? {
-            let object = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace)
-                .get(&claim.name)
-                .await?;
-            let has_opted_out = has_opted_out(object.annotations());
-            let copies = all.iter().filter(|it| {
-                (it.name == volume.name || it.claim == volume.claim)
-                    && it.phase.is_none()
-                    && it.data == Data::Present
-                    && (it.path == volume.path
-                        || !(it.is_idle_restore || copies::is_partial(&it.path.to_string_lossy())))
-            });
-            lost.push(Lost { claim, volume, has_opted_out, copies: copies.collect() });
+            let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace);
+            if let Some(object) = claims.get_opt(&claim.name).await? {
+                lost.push(Lost::new(claim, &object, volume, all));
+            }
         }
     }
     Ok(lost)
@@ -188,81 +219,16 @@ async fn is_gone(client: &Client, volume: &Volume) -> Result<bool> {
     }
 }
 
-/// Fails if a disk or a node has brought data back while the backups were unpacked.
-pub(super) async fn confirm(client: &Client, namespace: Option<&str>, targets: &[&Target<'_>]) -> Result<()> {
-    let all = inventory(client).await?;
-    let lost = find(client, &all, namespace, None).await?;
-    for target @ Target { claim, backup, .. } in targets {
-        let still = lost.iter().find(|it| it.volume.claim.as_ref() == Some(&backup.tags.claim));
+/// Fails if a disk or a node has brought data back while the new directories were made.
+pub(super) async fn confirm(client: &Client, request: &Request, steps: &[Step<'_>]) -> Result<()> {
+    let all = inventory(client, request).await?;
+    let lost = find(client, &all, request).await?;
+    for step in steps {
+        let claim = step.claim().to_string();
+        let still = lost.iter().find(|it| it.claim.to_string() == claim);
         still
             .with_context(|| format!("{claim} has its data again, so it was left unchanged"))?
-            .check_no_survivor(Some(target.location()))?;
+            .check_no_survivor(Some(step.location()))?;
     }
     Ok(())
-}
-
-impl Lost<'_> {
-    /// Its backup, unless taking that needs a person's decision.
-    fn backup<'a>(&self, catalog: &'a Catalog, choice: &Choice) -> Result<&'a Snapshot> {
-        self.check_no_survivor(None)?;
-        let claim = &self.claim;
-        if let Some((standby, id)) = self.standby().filter(|_| choice.is_newest()) {
-            bail!(
-                "{claim} has a standby on {standby}. To use it, run `litek8s restore claim {claim} --point {id}`. To use \
-                 a backup instead, name the PVC, and pass --point with an ID from `litek8s restore list {claim}`"
-            );
-        }
-        let backup = catalog.choose(&claim.to_string(), choice).map_err(|error| {
-            anyhow::anyhow!(
-                "{error}. To use an existing directory instead, run `litek8s volume rebind {claim} \
-                 --node NODE --directory DIR --evict`; with an empty directory, the application \
-                 starts without its data"
-            )
-        })?;
-        let anyway = format!(
-            "to restore its last backup anyway, run `litek8s restore claim {claim} --point {:.8}`",
-            backup.id
-        );
-        ensure!(
-            !self.volume.superseded,
-            "{claim} has lost its newest directory, and may have an older one: {anyway}"
-        );
-        ensure!(!self.has_opted_out, "{claim} has opted out of backups: {anyway}");
-        ensure!(
-            backup.tags.volume == self.volume.name,
-            "{claim} had a different volume when it was backed up: {anyway}"
-        );
-        Ok(backup)
-    }
-
-    /// With its ID. One of a deleted Node has been used by now, unless a backup is the better choice.
-    fn standby(&self) -> Option<(&Standby, String)> {
-        let standby = self.volume.standby.as_ref().filter(|_| self.volume.data != Data::Unknown)?;
-        Some((standby, standby.id().filter(|_| standby.state != State::Unknown)?))
-    }
-
-    /// `unpacked` is what this command has made.
-    fn check_no_survivor(&self, unpacked: Option<Location<'_>>) -> Result<()> {
-        let others = self
-            .copies
-            .iter()
-            .filter(|it| unpacked != Some(Location::new(&it.node, &it.path.to_string_lossy())));
-        let Some(copy) = others.min_by_key(|it| it.superseded) else { return Ok(()) };
-        let (claim, node, path) = (&self.claim, &copy.node, copy.path.to_string_lossy());
-        let age = if copy.superseded { ", which may be older than the backup" } else { "" };
-        let command = if copy.claim == self.volume.claim {
-            format!("restore claim {claim} --point {}", copies::id(Location::new(node, &path)))
-        } else {
-            format!("volume rebind {claim} --node {node} --directory {path} --evict")
-        };
-        bail!(
-            "{node} has data of {claim}{age}. To use that data, run `litek8s {command}`. To use a backup instead, name \
-             the PVC, and pass --point with an ID from `litek8s restore list {claim}`"
-        )
-    }
-
-    /// A volume stays on a node that exists.
-    fn placement(&self, flags: &Placement) -> Placement {
-        Placement { node: flags.node.clone().filter(|_| self.volume.data == Data::Unknown), ..flags.clone() }
-    }
 }

@@ -4,6 +4,7 @@
 //! Namespace has [`ANNOTATION_RESTORING`], by which a second run continues without restoring the data again.
 
 mod claims;
+mod helm;
 mod object;
 mod replaced;
 mod search;
@@ -31,6 +32,7 @@ use crate::repository::catalog::{describe, moment};
 use crate::repository::jobs::Running;
 use crate::repository::recovery_file::RecoveryFile;
 use claims::Data;
+use helm::LaterRevisions;
 use object::{ANNOTATION_RESTORING, CLAIM};
 use search::Search;
 use steps::Step;
@@ -82,6 +84,8 @@ impl RestoreNamespace {
         }
         let request = self.plan_claims(&sources, backup, &mut steps, is_resumed).await?;
         let volumes = Plan::new(&sources, &request).await?;
+        let saved = Vec::from_iter(steps.iter().map(|step| &step.saved));
+        let revisions = LaterRevisions::find(&writer, &saved).await?;
 
         if is_resumed {
             outln!("Continue to restore the namespace {namespace} from the {}:", describe(backup));
@@ -89,6 +93,7 @@ impl RestoreNamespace {
             outln!("Restore the namespace {namespace} from the {}:", describe(backup));
         }
         steps::print(&steps);
+        revisions.print(&saved);
         volumes.print().await?;
         warn_of_lost_vips(client, &steps).await;
         if is_resumed || !self.when.is_newest() {
@@ -97,12 +102,18 @@ impl RestoreNamespace {
         if !self.consent.ask().await? {
             return Ok(());
         }
-        replaced::save(namespace, steps.iter().filter_map(|step| step.replaced.as_ref()))?;
+        let replaced = steps.iter().filter_map(|step| step.replaced.as_ref());
+        replaced::save(namespace, "present versions of the replaced objects, including Secrets,", replaced)?;
+        replaced::save(
+            &format!("{namespace}-helm"),
+            "deleted revisions of Helm releases",
+            revisions.objects(),
+        )?;
         if !request.claims.is_empty() {
             let restored = steps::with_workloads_stopped(&writer, &steps, volumes.apply()).await;
             restored.context("no object was restored; run this again when the cause is fixed")?;
         }
-        write_objects(&writer, &steps, backup).await
+        write_objects(&writer, &steps, &revisions, backup).await
     }
 
     /// Decides where the data of each claim comes from. Returns the request for those that have a restore point.
@@ -171,7 +182,12 @@ fn warn_of_newer(sources: &Sources, backup: &Snapshot) {
     }
 }
 
-async fn write_objects(writer: &Writer<'_>, steps: &[Step], backup: &Snapshot) -> Result<()> {
+async fn write_objects(
+    writer: &Writer<'_>,
+    steps: &[Step],
+    revisions: &LaterRevisions,
+    backup: &Snapshot,
+) -> Result<()> {
     let Step { saved: namespace, .. } = steps.first().context("the backup has no Namespace")?;
     let mark = |id: Option<&str>| {
         writer.patch(namespace, json!({"metadata": {"annotations": {ANNOTATION_RESTORING: id}}}))
@@ -179,7 +195,8 @@ async fn write_objects(writer: &Writer<'_>, steps: &[Step], backup: &Snapshot) -
     let failed_to = || format!("failed to restore the {namespace}");
     writer.write(namespace, &namespace.desired()).await.with_context(failed_to)?;
     mark(Some(&backup.id)).await.with_context(failed_to)?;
-    let failed = steps::apply(writer, steps).await;
+    let mut failed = steps::apply(writer, steps).await;
+    failed.extend(revisions.delete(writer).await);
     if failed.is_empty() {
         mark(None).await.context("run this again to finish")?;
     }

@@ -3,21 +3,25 @@
 
 mod step;
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail, ensure};
 use litek8s_daemon::errln;
 use litek8s_protocol::backup::Snapshot;
 
+use super::empty::Empty;
 use super::lost;
+use super::placement::Placement;
 use super::points::{Kind, Point};
 use super::reuse::Reuse;
 use super::sources::Sources;
-use super::target::{Placement, Target};
+use super::target::Target;
 use super::when::When;
 use crate::bind::Claim;
 use crate::inventory::Volume;
 use crate::repository::catalog::is_same_moment;
 use crate::transfer::replace::{Pods, Replacement};
-use step::Step;
+pub(super) use step::Step;
 
 #[derive(Clone, Default)]
 pub(crate) struct Request {
@@ -28,10 +32,14 @@ pub(crate) struct Request {
     pub(crate) namespace: Option<String>,
     /// For [`lost::restore`]: the node whose claims are restored.
     pub(crate) from: Option<String>,
+    /// For [`lost::restore`]: the nodes that are not asked, and whose claims stay as they are.
+    pub(crate) left_out: BTreeSet<String>,
     pub(crate) when: When,
     pub(crate) placement: Placement,
     /// Whether a damaged backup's intact files may replace the claim's data.
     pub(crate) partial: bool,
+    /// Whether the claims get empty directories instead of restore points.
+    pub(crate) empty: bool,
 }
 
 pub(crate) struct Plan<'a> {
@@ -60,6 +68,11 @@ impl<'a> Plan<'a> {
                 continue;
             }
             let claim = request.into.as_ref().unwrap_or(claim).resolve(client).await?;
+            seen.push(source.clone());
+            if request.empty {
+                steps.push(Step::Empty(Empty::plan(client, all, claim, &request.placement).await?));
+                continue;
+            }
             let point = choose(sources, &source, request)?;
             match sources.backup(point) {
                 Some(backup) => {
@@ -68,7 +81,6 @@ impl<'a> Plan<'a> {
                 }
                 None => steps.push(Step::Reuse(Reuse::plan(sources, claim, point, request).await?)),
             }
-            seen.push(source);
         }
         sources.catalog.align(&mut backups);
         for (claim, backup) in unpacked.into_iter().zip(backups) {
@@ -89,9 +101,8 @@ impl<'a> Plan<'a> {
         sources: &'a Sources,
         all: &'a [Volume],
         request: &Request,
-        targets: Vec<Target<'a>>,
+        steps: Vec<Step<'a>>,
     ) -> Self {
-        let steps = targets.into_iter().map(Step::Unpack).collect();
         Self { sources, all, request: request.clone(), are_lost: true, steps }
     }
 
@@ -101,7 +112,9 @@ impl<'a> Plan<'a> {
             step.print(self.sources, self.all, self.replacement().pods == Pods::Evict).await?;
         }
         for step in &self.steps {
-            self.sources.warn_of_alternatives(step.point(self.sources)?);
+            if let Some(point) = step.point(self.sources)? {
+                self.sources.warn_of_alternatives(point);
+            }
         }
         if !self.are_lost {
             self.sources.gaps().iter().for_each(|gap| errln!("warning: {gap}"));
@@ -120,10 +133,11 @@ impl<'a> Plan<'a> {
             match step {
                 Step::Unpack(target) => target.unpack(self.sources.jobs()?, &self.request).await?,
                 Step::Reuse(reuse) => reuse.prepare(client).await?,
+                Step::Empty(empty) => empty.create(client).await?,
             }
         }
         if self.are_lost {
-            lost::confirm(client, self.request.namespace.as_deref(), &Vec::from_iter(self.targets())).await?;
+            lost::confirm(client, &self.request, &self.steps).await?;
         }
         self.replacement().commit().await?;
         for step in &self.steps {
@@ -142,14 +156,10 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.steps.len()
-    }
-
     fn targets(&self) -> impl Iterator<Item = &Target<'a>> {
         self.steps.iter().filter_map(|step| match step {
             Step::Unpack(target) => Some(target),
-            Step::Reuse(_) => None,
+            Step::Reuse(_) | Step::Empty(_) => None,
         })
     }
 

@@ -151,20 +151,7 @@ impl Sources {
                 point.id
             );
         }
-        if !chosen.is_candidate {
-            return;
-        }
-        // A claim that was created again has been backed up while it was empty.
-        let is_much_larger =
-            |it: &&&Point| it.bytes.zip(chosen.bytes).is_some_and(|(it, chosen)| it / 10 > chosen);
-        if let Some(larger) =
-            own.iter().filter(|it| it.is_candidate && it.time < chosen.time).find(is_much_larger)
-        {
-            errln!(
-                "warning: {claim} had over ten times as much data in the {larger}; to use that, pass --point {}",
-                larger.id
-            );
-        }
+        super::alternatives::warnings(&own, chosen).iter().for_each(|warning| errln!("warning: {warning}"));
     }
 
     /// The claims `NAMESPACE/NAME` that have a point which `when` can choose.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client};
 use litek8s_daemon::{eprint, errln};
 use litek8s_protocol::backup::copies::PARTIAL_SUFFIX;
 use litek8s_protocol::backup::files::Paths;
@@ -16,32 +16,20 @@ use litek8s_protocol::local_path::transfer::Location;
 use litek8s_protocol::local_path::{self, CREATED, IMPORTED_PREFIX};
 use serde_json::json;
 
+use super::placement::{Placement, highest_generation};
 use super::plan::Request;
 use super::{count_files, indented};
 use crate::bind::{self, Claim};
 use crate::generations::Generations;
-use crate::inventory::{self, Volume};
+use crate::inventory::Volume;
 use crate::repository::catalog::describe;
 use crate::repository::damage;
 use crate::repository::jobs::Jobs;
-use crate::transfer::replace::{Bound, default_folder};
+use crate::transfer::replace::Bound;
 
 /// How often, and how far apart, an unreachable repository is tried. A node that has just joined has no path to it yet.
 const MAX_ATTEMPTS: u32 = 6;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The flags that choose another place than the volume's own.
-#[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct Placement {
-    /// Restore to this node instead of the volume's node. With --missing, this applies only to
-    /// volumes whose Node was deleted
-    #[arg(long, value_name = "NAME", value_parser = litek8s_command::name_of("Node"))]
-    pub(super) node: Option<String>,
-    /// The parent directory on that node; by default the volume's current one, or the one for new
-    /// volumes
-    #[arg(long, value_name = "DIR")]
-    pub(super) folder: Option<String>,
-}
 
 pub(super) struct Target<'a> {
     pub(super) claim: Claim,
@@ -68,10 +56,7 @@ impl<'a> Target<'a> {
         placement: &Placement,
     ) -> Result<Self> {
         let generations = Generations::read(client).await?;
-        let highest = |name: &str| {
-            let known = generations.newest(name).into_iter().chain(inventory::newest(all, name));
-            known.map(|it| it.number).max()
-        };
+        let highest = |name: &str| highest_generation(&generations, all, name);
         let exists = |name: &str| all.iter().any(|it| it.name == name && it.phase.is_some());
         let found = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace)
             .get_opt(&claim.name)
@@ -86,8 +71,14 @@ impl<'a> Target<'a> {
 
         let own = bound.as_ref().map_or(backup.tags.node.as_str(), |bound| bound.location().node);
         let node = placement.node.as_deref().unwrap_or(own).to_owned();
-        let folder = folder(client, bound.as_ref(), &node, placement).await;
-        let folder = folder.with_context(|| format!("{claim} needs another --node or --folder"))?;
+        // The volume of a deleted claim may still be listed, for example in the trash.
+        let key = claim.to_string();
+        let earlier = all.iter().find(|it| it.name == backup.tags.volume && it.claim.as_ref() == Some(&key));
+        let earlier =
+            earlier.and_then(|it| Some((it.name.as_str(), Location::new(&it.node, it.path.to_str()?))));
+        let former = bound.as_ref().map(|bound| (bound.volume_name(), bound.location())).or(earlier);
+        let folder =
+            placement.folder(client, &claim, former, bound.as_ref().and_then(Bound::class), &node).await?;
         let stored = bound.as_ref().map_or(0, Bound::generation);
         let generation = highest(&volume).unwrap_or(0).max(stored);
         let [entry, partial_entry] = ["", PARTIAL_SUFFIX].map(|suffix| {
@@ -199,22 +190,4 @@ impl<'a> Target<'a> {
 
 fn reason(error: &anyhow::Error) -> Option<Reason> {
     error.downcast_ref::<Failure>().map(|failure| failure.reason)
-}
-
-async fn folder(client: &Client, bound: Option<&Bound>, node: &str, placement: &Placement) -> Result<String> {
-    let found = bind::node(client, node).await?;
-    let own = found
-        .annotations()
-        .get(local_path::DIRECTORY)
-        .with_context(|| format!("{node} does not run pods"))?;
-    crate::agent::stat(client, node, own, false).await?;
-    match placement.folder.as_deref().or(bound.and_then(|bound| bound.folder_on(node))) {
-        Some(folder) => {
-            ensure!(local_path::is_absolute(folder), "{folder:?} must be an absolute path without `..`");
-            Ok(folder.to_owned())
-        }
-        None => {
-            default_folder(client, bound.and_then(Bound::class).unwrap_or(local_path::CLASS), node, own).await
-        }
-    }
 }

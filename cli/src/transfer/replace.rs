@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client, ResourceExt};
 use litek8s_podspec::claim_name;
-use litek8s_protocol::local_path::placement::folder_of;
 use litek8s_protocol::local_path::transfer::Location;
 
 use super::pods;
@@ -51,10 +50,8 @@ impl Bound {
         self.volume.class()
     }
 
-    /// Its folder, if it is on that node and not imported.
-    pub(crate) fn folder_on(&self, node: &str) -> Option<&str> {
-        (self.location().node == node && self.volume.is_provisioned())
-            .then(|| folder_of(self.location().path))
+    pub(crate) fn volume_name(&self) -> &str {
+        &self.volume.name
     }
 
     pub(crate) fn is(&self, listed: &inventory::Volume) -> bool {

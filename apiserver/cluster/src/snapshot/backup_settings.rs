@@ -18,15 +18,27 @@ pub(super) fn last_schedule_time(view: &View) -> Option<Timestamp> {
     config(view)?["status"]["lastScheduleTime"].as_str()?.parse().ok()
 }
 
-/// The command that puts `values` into the Secret, if it has other ones and is for `repository`. Credentials that were
-/// replaced after the snapshot would not open the repository, and an earlier passphrase may have been exposed.
-pub(super) fn update_secret(
-    view: &View,
-    repository: &str,
-    values: &BTreeMap<String, String>,
-) -> Option<Command> {
-    let config = config(view).filter(|config| config["spec"]["repository"] == repository)?;
-    let name = config["spec"]["secretName"].as_str()?;
+/// The commands that put each repository's values into its Secret, if that has other ones. Credentials that were replaced
+/// after the snapshot would not open the repository, and an earlier passphrase may have been exposed.
+pub(super) fn update_secrets(view: &View, secrets: &[(String, BTreeMap<String, String>)]) -> Vec<Command> {
+    let config = config(view).unwrap_or_default();
+    let mut by_name = BTreeMap::<&str, BTreeMap<_, _>>::new();
+    for (repository, values) in secrets {
+        if let Some(name) = secret_name(&config, repository) {
+            by_name.entry(name).or_default().extend(values.clone());
+        }
+    }
+    by_name.iter().filter_map(|(name, values)| update_secret(view, name, values)).collect()
+}
+
+/// The settings that are in force come first, because the spec may have a change that has never worked.
+fn secret_name<'a>(config: &'a Value, repository: &str) -> Option<&'a str> {
+    let places = ["/status/inForce", "/status/copy/inForce", "/spec", "/spec/copy"];
+    let mut places = places.into_iter().filter_map(|place| config.pointer(place));
+    places.find(|place| place["repository"] == repository)?["secretName"].as_str()
+}
+
+fn update_secret(view: &View, name: &str, values: &BTreeMap<String, String>) -> Option<Command> {
     let key = ObjectKey::new(GroupResource::new("", "secrets"), "kube-system", name);
     let found = view.get(&key)?;
     let mut secret: Value = serde_json::from_slice(&found.json).ok()?;

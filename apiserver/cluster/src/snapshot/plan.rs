@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use litek8s_store::GroupResource;
 
 use super::source::{Destination, Source, has_server};
-use super::{backup_settings, lost};
+use super::{backup_settings, former_flags, lost};
 use crate::encryption::REPLACED;
 use crate::membership::Wanted;
 use crate::shared::{AGENT_TOKEN, SERVER_TOKEN};
@@ -59,11 +59,10 @@ impl Source {
                 kept.join(", ")
             ));
         }
-        let secret = destination.backup_secret.as_ref();
-        if secret.and_then(|(of, values)| backup_settings::update_secret(view, of, values)).is_some() {
+        if !backup_settings::update_secrets(view, &destination.backup_secrets).is_empty() {
             plan.steps.push("The backup Secret gets the values of the recovery file.".to_owned());
         }
-        plan.next = self.next_steps(&name);
+        plan.next = self.next_steps(&name, destination);
         Ok(plan)
     }
 
@@ -96,13 +95,26 @@ impl Source {
         })
     }
 
-    fn next_steps(&self, own: &str) -> Vec<String> {
+    fn next_steps(&self, own: &String, destination: &Destination) -> Vec<String> {
         let members = Wanted::read(&self.view).ok().flatten().unwrap_or_default().0;
         let has_several = members.len() > 1;
         let others = Vec::from_iter(members.into_keys().filter(|name| name != own));
-        let start = "Start this server: `systemctl start litek8s-server`, or on a new machine `litek8s install \
-                     server` with the flags that it had.";
-        let mut steps = vec![start.to_owned()];
+        let install = match former_flags::of_server(&self.view, own) {
+            Some(flags) => format!(
+                "install it with the flags that it had. First correct any address that has changed, and put back \
+                 any file that they name:\n       {}",
+                former_flags::install_command(
+                    &flags,
+                    &destination.data_dir,
+                    destination.node_name.as_deref()
+                )
+            ),
+            // A server of 0.4.0 has recorded no flags.
+            None => "`litek8s install server` with the flags that it had.".to_owned(),
+        };
+        let mut steps = vec![format!(
+            "Start this server: `systemctl start litek8s-server`, or on a new machine {install}"
+        )];
         // A single server that gets a new name has no others.
         if has_several {
             steps.insert(0, format!("Stop the other servers and witnesses: {}.", others.join(", ")));

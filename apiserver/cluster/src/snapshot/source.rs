@@ -11,7 +11,7 @@ use litek8s_raft::Peer;
 use litek8s_store::{GroupResource, ObjectKey, View};
 
 use super::lost::Lost;
-use super::{attachments, backup_settings, forget, report, timeline};
+use super::{attachments, backup_settings, forget, former_flags, report, timeline};
 use crate::backup::Backup;
 use crate::encryption::Encryption;
 use crate::passphrase::Passphrase;
@@ -29,14 +29,14 @@ pub struct Destination {
     pub lost: Lost,
     /// Whether the files of a server in the directory are moved aside. Otherwise they make the restore fail.
     pub replace: bool,
-    /// A repository, and the current values of its Secret. They replace the older ones in the snapshot.
-    pub backup_secret: Option<(String, BTreeMap<String, String>)>,
+    /// Repositories, each with the current values of its Secret. They replace the older ones in the snapshot.
+    pub backup_secrets: Vec<(String, BTreeMap<String, String>)>,
 }
 
 impl Destination {
     /// A directory that must not have a server yet.
     pub fn new(data_dir: PathBuf, node_name: Option<String>, lost: Lost) -> Self {
-        Self { data_dir, node_name, lost, replace: false, backup_secret: None }
+        Self { data_dir, node_name, lost, replace: false, backup_secrets: Vec::new() }
     }
 }
 
@@ -95,10 +95,9 @@ impl Source {
         let mut commands = forget(&view);
         commands.extend(attachments::reset(&view));
         commands.extend(timeline::start(&view, Timestamp::now()));
+        commands.extend(former_flags::keep(&view, Timestamp::now()));
         commands.extend(super::lost::commands(&view, &lost)?);
-        if let Some((repository, values)) = &destination.backup_secret {
-            commands.extend(backup_settings::update_secret(&view, repository, values));
-        }
+        commands.extend(backup_settings::update_secrets(&view, &destination.backup_secrets));
         // The objects are decoded again below, and a small machine may not have the memory for two copies.
         drop(view);
 

@@ -323,6 +323,17 @@ fn a_machine_that_the_file_omits_is_left_alone() {
 }
 
 #[test]
+fn a_rebuild_leaves_out_servers_only_if_they_could_not_run_the_cluster() {
+    let mut world = World { has_recovery_file: true, ..World::empty(&["server", "server", "server"]) };
+    world.facts[0] = None;
+    let plan = world.plan();
+    assert_eq!((plan.start[0].machine, plan.start[0].kind), (1, Kind::Restore));
+    assert!(plan.confirms && plan.warnings[0].contains("the server a"), "{plan:?}");
+    world.facts[1] = None;
+    assert!(world.refusal().contains("the server a is unreachable"));
+}
+
+#[test]
 fn no_second_cluster_is_created_beside_one_that_may_exist() {
     let mut world = World::empty(&["server", "server"]);
     world.facts[1] = None;

@@ -53,6 +53,15 @@ pub(super) fn differences(situation: &Situation<'_>, index: usize, facts: &Facts
 pub(super) fn warnings(situation: &Situation<'_>, plan: &Plan) -> Vec<String> {
     let (file, mut warnings) = (situation.file, situation.paths.warnings.clone());
     warnings.extend(without_effect(situation));
+    if plan.start.iter().any(|it| it.kind == Kind::Restore) {
+        warnings.extend(file.servers().filter(|&index| situation.facts[index].is_none()).map(|index| {
+            format!(
+                "if the server {} still has its disk, it has newer objects than the backup. To keep those, start it, \
+                 and run `litek8s server recover` there instead",
+                file.machines[index].name
+            )
+        }));
+    }
     // A voter that is down is started first, and the quorum then has its spare vote again.
     let restores_spare_vote = file.voters() > 2
         && plan.installs().any(|it| situation.member(it.machine).is_some_and(|it| !it.live));

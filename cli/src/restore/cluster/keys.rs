@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use futures::future::join_all;
 use litek8s_cluster::passphrase::Passphrase;
 use litek8s_cluster::snapshot::Source;
 use litek8s_crds::backup::SNAPSHOT_PASSPHRASE_KEY;
@@ -12,7 +13,7 @@ use tokio::task::spawn_blocking;
 
 use super::repository::{self, Backups};
 use crate::repository::credentials::{self, Credentials};
-use crate::repository::recovery_file::{DEFAULT_PATH, RecoveryFile, Values, passphrase_in};
+use crate::repository::recovery_file::{DEFAULT_PATH, RecoveryFile, RecoveryPlace, Values, passphrase_in};
 
 /// Where a server keeps the passphrase of its own snapshots, below its data directory.
 const GENERATED_PASSPHRASE: &str = "secrets-encryption/snapshot-passphrase";
@@ -23,8 +24,8 @@ pub(super) struct KeyFlags {
     /// directory
     #[arg(long, value_name = "FILE")]
     recovery_file: Option<PathBuf>,
-    /// Where the repository is now, if that differs from the recovery file. A directory must be on
-    /// this machine
+    /// Read only this repository: one in the recovery file, or the place to which the first one has
+    /// moved. A directory must be on this machine. With --snapshot, the repository that it came from
     #[arg(long, value_name = "LOCATION")]
     repository: Option<String>,
     #[command(flatten)]
@@ -37,9 +38,9 @@ pub(super) struct KeyFlags {
 
 pub(super) struct Keys {
     file: Option<RecoveryFile>,
-    /// Empty for a snapshot file.
-    location: String,
-    /// The values of the backup Secret.
+    /// The repositories to read, or the one that a snapshot file came from.
+    places: Vec<RecoveryPlace>,
+    /// The values of the first repository's Secret, which has the passphrase.
     secret: Values,
     passphrase_file: Option<PathBuf>,
 }
@@ -56,52 +57,84 @@ impl KeyFlags {
              file, pass --repository, --credential RESTIC_PASSWORD=FILE and --passphrase-file"
         );
         let default = Some(Path::new(DEFAULT_PATH)).filter(|path| path.exists());
-        let file = self.recovery_file.as_deref().or(default).map(RecoveryFile::read).transpose()?;
-        let location = self.repository.as_ref().or(file.as_ref().map(|file| &file.repository));
-        let location = repository::absolute(location.map_or("", String::as_str))?;
-        let mut secret =
-            file.as_ref().map_or_else(|| credentials::from_environment(&location), |it| it.secret.clone());
-        secret.extend(self.credentials.read()?);
-        Ok(Keys { file, location, secret, passphrase_file: self.passphrase_file.clone() })
+        self.keys(self.recovery_file.as_deref().or(default).map(RecoveryFile::read).transpose()?)
     }
 
     pub(super) fn for_file(&self, data_dir: &Path) -> Result<Keys> {
         let file = self.recovery_file.as_deref().map(RecoveryFile::read).transpose()?;
-        let mut secret = file.as_ref().map(|file| file.secret.clone()).unwrap_or_default();
-        secret.extend(self.credentials.read()?);
-        let mut passphrase_file = self.passphrase_file.clone();
-        if passphrase_file.is_none() && passphrase_in(&secret).is_none() {
+        let mut keys = self.keys(file)?;
+        keys.places.truncate(self.repository.iter().count());
+        if keys.passphrase_file.is_none() && passphrase_in(&keys.secret).is_none() {
             let generated = data_dir.join(GENERATED_PASSPHRASE);
             ensure!(
                 generated.exists(),
                 "{} does not exist: pass --passphrase-file, or --recovery-file for a snapshot from a backup",
                 generated.display()
             );
-            passphrase_file = Some(generated);
+            keys.passphrase_file = Some(generated);
         }
-        Ok(Keys { file, location: String::new(), secret, passphrase_file })
+        Ok(keys)
+    }
+
+    /// `--credential` corrects the repository that `--repository` names, or else the first.
+    fn keys(&self, file: Option<RecoveryFile>) -> Result<Keys> {
+        let named = self.repository.as_deref().map(repository::absolute).transpose()?;
+        let mut places = file.as_ref().map(RecoveryFile::places).unwrap_or_default();
+        let (credentials, position) =
+            (self.credentials.read()?, places.iter().position(|it| Some(&it.location) == named.as_ref()));
+        let mut secret = match (&file, &named) {
+            (Some(file), _) => file.secret.clone(),
+            (None, Some(location)) => credentials::from_environment(location),
+            (None, None) => Values::new(),
+        };
+        if position.is_none_or(|it| it == 0) {
+            secret.extend(credentials.clone());
+        }
+        match (position, named) {
+            (Some(position), _) => places = vec![places.swap_remove(position)],
+            (None, Some(location)) => {
+                places = vec![RecoveryPlace { location, node: None, secret: secret.clone() }]
+            }
+            (None, None) => {}
+        }
+        if let Some(first) = places.first_mut() {
+            first.secret.extend(credentials);
+        }
+        Ok(Keys { file, places, secret, passphrase_file: self.passphrase_file.clone() })
     }
 }
 
 impl Keys {
-    pub(super) async fn open_repository(&self) -> Result<Backups> {
-        let repository = Repository::new(&self.location, None, &self.secret)
+    /// Opens all repositories at once. A failure is only a warning if another one opens.
+    pub(super) async fn open_repositories(&self) -> Result<Vec<Backups>> {
+        any(join_all(self.places.iter().map(|place| self.open_repository(place))).await)
+    }
+
+    async fn open_repository(
+        &self,
+        RecoveryPlace { location, node, secret }: &RecoveryPlace,
+    ) -> Result<Backups> {
+        let repository = Repository::new(location, None, secret)
             .context("check --repository, and pass missing keys with --credential KEY=FILE")?;
         let opened = Backups::open(repository, self.file.as_ref().map(|file| file.cluster.clone())).await;
         opened.map_err(|error| {
-            let place = self.file.as_ref().and_then(|file| file.node.as_ref());
-            let place = match place.filter(|_| self.location.starts_with('/')) {
-                Some(node) => {
+            let place = match node {
+                Some(node) if location.starts_with('/') => {
                     format!("The repository was on the node {node}: copy it here, and pass --repository.")
                 }
+                Some(node) => format!("If only {node} reaches it, use --export there. If it has moved, pass --repository."),
                 None => "If it has moved, pass --repository.".to_owned(),
             };
             anyhow!(
-                "failed to open the repository {}: {error:#}. {place} If its password or credentials have \
-                 changed, use a newer recovery file or --credential KEY=FILE",
-                self.location
+                "failed to open the repository {location}: {error:#}. {place} If its password or credentials have \
+                 changed, use a newer recovery file or --credential KEY=FILE"
             )
         })
+    }
+
+    /// The repository that `--repository` names for a snapshot file.
+    pub(super) fn origin(&self) -> Option<&str> {
+        self.places.first().map(|place| place.location.as_str())
     }
 
     /// An earlier passphrase may be known to a revoked machine, which could forge a snapshot with it. So it opens only a
@@ -135,20 +168,41 @@ impl Keys {
         )
     }
 
-    /// The values that keep the recovery file valid for the restored cluster, with the repository that they are for.
-    pub(super) fn secret_for(&self, source: &Source) -> Option<(String, Values)> {
-        let file = self.file.as_ref().filter(|file| source.cluster() == Some(&file.cluster))?;
-        let mut values = self.secret.clone();
-        if self.passphrase_file.is_some() {
-            // Nothing shows that the passphrase in the recovery file is the newer one.
+    /// The values that keep the recovery file valid for the restored cluster, with the repositories that they are for.
+    /// Credentials are known to be current only if they have `opened` their repository.
+    pub(super) fn secrets_for(&self, source: &Source, opened: &[&str]) -> Vec<(String, Values)> {
+        let Some(file) = self.file.as_ref().filter(|file| source.cluster() == Some(&file.cluster)) else {
+            return Vec::new();
+        };
+        let without_passphrase = |place: &RecoveryPlace| {
+            let mut values = place.secret.clone();
             values.remove(SNAPSHOT_PASSPHRASE_KEY);
-        }
-        // Only the repository can show that the other values are current.
-        if self.location != file.repository {
-            values.retain(|key, _| key == SNAPSHOT_PASSPHRASE_KEY);
-        }
-        Some((file.repository.clone(), values))
+            (place.location.clone(), values)
+        };
+        let current = self.places.iter().filter(|place| opened.contains(&place.location.as_str()));
+        let mut secrets = Vec::from_iter(current.map(without_passphrase));
+        // With --passphrase-file, nothing shows that the passphrase in the recovery file is the newer one.
+        let passphrase =
+            self.secret.get_key_value(SNAPSHOT_PASSPHRASE_KEY).filter(|_| self.passphrase_file.is_none());
+        let passphrase = passphrase.map(|(key, value)| Values::from([(key.clone(), value.clone())]));
+        secrets.extend(passphrase.map(|values| (file.repository.clone(), values)));
+        secrets
     }
+}
+
+/// The results that have succeeded, with a warning for each other one. It fails with all causes if none has.
+pub(super) fn any<T>(results: Vec<Result<T>>) -> Result<Vec<T>> {
+    let (mut values, mut causes) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(error) => causes.push(format!("{error:#}")),
+        }
+    }
+    causes.dedup();
+    ensure!(!values.is_empty(), "{}", causes.join("\n"));
+    causes.iter().for_each(|cause| errln!("warning: {cause}"));
+    Ok(values)
 }
 
 async fn open(snapshot: &Path, passphrase: Passphrase) -> Result<Source> {

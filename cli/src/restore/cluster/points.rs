@@ -32,9 +32,10 @@ pub(super) fn newer_file(data_dir: &Path, chosen: Option<Timestamp>) -> Option<S
     ))
 }
 
-pub(super) fn print(backups: Option<&Backups>, files: &[(Timestamp, PathBuf)]) -> Result<()> {
+pub(super) fn print(repositories: &[Backups], files: &[(Timestamp, PathBuf)]) -> Result<()> {
     let mut points = Vec::new();
-    for catalog in backups.iter().map(|backups| &backups.catalog) {
+    for Backups { catalog, location, .. } in repositories {
+        let place = if repositories.len() > 1 { format!(" in {location}") } else { String::new() };
         for backup in catalog.backups.iter().filter(|it| it.tags.server) {
             let restored = i64::try_from(backup.tags.timeline).ok().filter(|second| *second > 0);
             let restored = restored.and_then(|second| Timestamp::from_second(second).ok());
@@ -43,7 +44,12 @@ pub(super) fn print(backups: Option<&Backups>, files: &[(Timestamp, PathBuf)]) -
                 (None, Some(time)) => format!("backup, after the restore of {time:.0}"),
                 (None, None) => "backup".to_owned(),
             };
-            points.push((moment(backup), backup.tags.bytes, source, format!("--point {:.8}", backup.id)));
+            points.push((
+                moment(backup),
+                backup.tags.bytes,
+                source + &place,
+                format!("--point {:.8}", backup.id),
+            ));
         }
     }
     for (time, path) in files {

@@ -19,6 +19,7 @@ use crate::repository::catalog::{Catalog, Choice, describe, moment};
 const MAX_UPLOAD_TIME: SignedDuration = SignedDuration::from_hours(2);
 
 pub(super) struct Backups {
+    pub(super) location: String,
     restic: Restic,
     pub(super) catalog: Catalog,
     /// Kills restic when the command is interrupted.
@@ -36,11 +37,11 @@ pub(super) fn absolute(location: &str) -> Result<String> {
 impl Backups {
     /// With a `cluster`, the backups of other clusters are taken only by their ID.
     pub(super) async fn open(repository: Repository, cluster: Option<String>) -> Result<Self> {
-        let cancel = CancellationToken::new();
+        let (location, cancel) = (repository.location.clone(), CancellationToken::new());
         let restic = Restic::new(repository)?.with_cancel(cancel.clone());
         let (guard, listing) = (cancel.drop_guard(), restic.clone());
         let snapshots = spawn_blocking(move || listing.snapshots()).await??;
-        Ok(Self { restic, catalog: Catalog::new(snapshots, cluster), _cancel: guard })
+        Ok(Self { location, restic, catalog: Catalog::new(snapshots, cluster), _cancel: guard })
     }
 
     pub(super) fn choose(&self, choice: &Choice) -> Result<&Snapshot> {

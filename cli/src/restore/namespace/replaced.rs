@@ -6,16 +6,15 @@ use k8s_openapi::jiff::Timestamp;
 use litek8s_daemon::{files, outln, platform};
 use serde_json::{Value, json};
 
-/// Writes the objects as a List that `kubectl replace` accepts, and says where it is.
-pub(super) fn save<'a>(namespace: &str, objects: impl Iterator<Item = &'a Value>) -> Result<()> {
+/// Writes the objects as a List that kubectl accepts, to a file whose name begins with `name`, and says where `what` is.
+pub(super) fn save<'a>(name: &str, what: &str, objects: impl Iterator<Item = &'a Value>) -> Result<()> {
     let items = Vec::from_iter(objects.map(without_version));
     if items.is_empty() {
         return Ok(());
     }
     let list = serde_json::to_vec_pretty(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?;
     let directory = platform::state_directory()?.join("replaced");
-    let path =
-        directory.join(format!("{namespace}-{}.json", Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ")));
+    let path = directory.join(format!("{name}-{}.json", Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ")));
     files::private_directory(&directory).and_then(|()| files::write_private(&path, &list)).with_context(
         || {
             format!(
@@ -24,10 +23,7 @@ pub(super) fn save<'a>(namespace: &str, objects: impl Iterator<Item = &'a Value>
             )
         },
     )?;
-    outln!(
-        "The present versions of the replaced objects, including Secrets, are saved in {}",
-        path.display()
-    );
+    outln!("The {what} are saved in {}", path.display());
     Ok(())
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn api(&self, saved: &Saved) -> Api<DynamicObject> {
+    pub(super) fn api(&self, saved: &Saved) -> Api<DynamicObject> {
         if saved.is("Namespace") {
             Api::all_with(self.client.clone(), &saved.resource)
         } else {

@@ -4,28 +4,34 @@ use anyhow::Result;
 use litek8s_daemon::outln;
 use litek8s_protocol::backup::copies;
 use litek8s_protocol::local_path::inventory::claim_of;
+use litek8s_protocol::local_path::placement::folder_of;
 use litek8s_protocol::local_path::transfer::Location;
 
 use crate::bind::Claim;
 use crate::inventory::{Data, Volume};
 use crate::repository::catalog::describe;
+use crate::restore::empty::Empty;
 use crate::restore::points::Point;
 use crate::restore::reuse::Reuse;
 use crate::restore::sources::Sources;
 use crate::restore::target::Target;
 use crate::transfer::replace::Bound;
 
-pub(super) enum Step<'a> {
+pub(in crate::restore) enum Step<'a> {
     /// A backup becomes a new directory.
     Unpack(Target<'a>),
     /// A copy on a node is used where it is.
     Reuse(Reuse<'a>),
+    /// The claim starts without its data.
+    Empty(Empty),
 }
 
 impl<'a> Step<'a> {
-    pub(super) fn claim(&self) -> &Claim {
+    pub(in crate::restore) fn claim(&self) -> &Claim {
         match self {
-            Self::Unpack(Target { claim, .. }) | Self::Reuse(Reuse { claim, .. }) => claim,
+            Self::Unpack(Target { claim, .. })
+            | Self::Reuse(Reuse { claim, .. })
+            | Self::Empty(Empty { claim, .. }) => claim,
         }
     }
 
@@ -33,21 +39,24 @@ impl<'a> Step<'a> {
     pub(super) fn bound(&self) -> Option<&Bound> {
         match self {
             Self::Unpack(Target { bound, .. }) | Self::Reuse(Reuse { bound, .. }) => bound.as_ref(),
+            Self::Empty(empty) => Some(&empty.bound),
         }
     }
 
     /// The claim's directory afterwards.
-    pub(super) fn location(&self) -> Location<'_> {
+    pub(in crate::restore) fn location(&self) -> Location<'_> {
         match self {
             Self::Unpack(target) => target.location(),
             Self::Reuse(reuse) => reuse.location(),
+            Self::Empty(empty) => empty.location(),
         }
     }
 
-    pub(super) fn point(&self, sources: &'a Sources) -> Result<&'a Point> {
+    pub(super) fn point(&self, sources: &'a Sources) -> Result<Option<&'a Point>> {
         match self {
-            Self::Unpack(target) => sources.point_of(target.backup),
-            Self::Reuse(reuse) => Ok(reuse.point),
+            Self::Unpack(target) => sources.point_of(target.backup).map(Some),
+            Self::Reuse(reuse) => Ok(Some(reuse.point)),
+            Self::Empty(_) => Ok(None),
         }
     }
 
@@ -56,13 +65,26 @@ impl<'a> Step<'a> {
     }
 
     pub(super) async fn print(&self, sources: &'a Sources, all: &[Volume], evicts: bool) -> Result<()> {
-        let (claim, point) = (self.claim(), self.point(sources)?);
-        let of_other =
-            if point.claim == claim.to_string() { String::new() } else { format!(" of {}", point.claim) };
-        outln!("{claim} will be restored from the {point}{of_other}.");
+        let claim = self.claim();
+        if let Some(point) = self.point(sources)? {
+            let of_other =
+                if point.claim == claim.to_string() { String::new() } else { format!(" of {}", point.claim) };
+            outln!("{claim} will be restored from the {point}{of_other}.");
+        }
         match self {
             Self::Unpack(target) => {
-                outln!("  The backup is unpacked into a new directory on {}.", target.location().node)
+                let Location { node, path } = target.location();
+                outln!("  The backup is unpacked into a new directory on {node}, in {}.", folder_of(path))
+            }
+            Self::Empty(empty) => {
+                outln!("{claim} will start EMPTY, in a new directory on {}.", empty.location().node);
+                let points = sources.points_of(&claim.to_string());
+                if let Some(point) = points.iter().find(|it| it.is_candidate) {
+                    outln!(
+                        "  To use the {point} instead, run `litek8s restore claim {claim} --point {}`.",
+                        point.id
+                    );
+                }
             }
             Self::Reuse(reuse) => {
                 outln!("  The PVC gets that directory itself, so nothing is copied.");
@@ -106,6 +128,7 @@ impl<'a> Step<'a> {
                 outln!("{claim} now uses the {part}{}, restored to {location}", describe(target.backup));
             }
             (Self::Reuse(_), Some(_)) => outln!("{claim} now uses {location}"),
+            (Self::Empty(_), _) => outln!("{claim} now uses the empty directory {location}"),
         }
         Ok(())
     }

@@ -15,6 +15,8 @@ pub const DISCARD_PATH: &str = "/backups/copies/discard";
 pub const ERASE_PATH: &str = "/backups/copies/erase";
 /// Takes an entry, and moves it out of the trash if it is there. It fails if the entry is gone.
 pub const UNDELETE_PATH: &str = "/backups/copies/undelete";
+/// Takes a [restored entry](crate::local_path::restored_entry), and creates it as an empty directory unless it exists.
+pub const CREATE_PATH: &str = "/backups/copies/create";
 /// Ends the name of a directory that has only the intact files of a damaged backup.
 pub const PARTIAL_SUFFIX: &str = "-partial";
 

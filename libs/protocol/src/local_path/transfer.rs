@@ -102,6 +102,8 @@ pub struct Stat {
     pub bytes: u64,
     /// Likewise.
     pub inodes: u64,
+    /// The file system that has the path, or would have it. It is unknown while that disk is not mounted.
+    pub device: Option<u64>,
 }
 
 /// A directory of a node, written as `NODE:PATH`.

@@ -60,6 +60,7 @@ pub(crate) async fn serve(host: Arc<Host>, path: &str, body: ByteStream) -> Resu
         copies::DISCARD_PATH => Store::discard,
         copies::ERASE_PATH => Store::erase,
         copies::UNDELETE_PATH => Store::undelete,
+        copies::CREATE_PATH => Store::create_empty,
         _ => return Err(Refusal::no_such_path(path)),
     };
     let entry: PathBuf = read(body).await?;

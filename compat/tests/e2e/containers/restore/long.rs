@@ -1,5 +1,7 @@
 //! The rest of the page, and restores that meet faults.
 
+#[path = "long/outcome.rs"]
+mod outcome;
 #[path = "long/recovery.rs"]
 mod recovery;
 #[path = "long/repositories.rs"]
@@ -186,7 +188,8 @@ async fn rebuild(owner: &Owner, lost: &[Member], flags: &str) -> Result<()> {
     owner.refused(&format!("{line} --passphrase-file <(echo wrong)"), "the passphrase is wrong")?;
     owner.refused(&line.replace("--all-lost", "--lost typo"), "its nodes are: node-1, node-2")?;
     ensure!(!data.exists());
-    owner.run(&line.replace("--all-lost", flags))?;
+    let printed = owner.run(&line.replace("--all-lost", flags))?;
+    ensure!(printed.contains("litek8s install server --"), "the former flags are not shown");
     for node in lost {
         lab.start(node).await?;
     }

@@ -90,9 +90,8 @@ impl LocalPath {
                 store.record_missing(name, generation.number, path).unwrap_or_else(warn);
                 bail!(
                     "{error}. If the data is lost, `litek8s restore claim --missing` restores it from a \
-                     backup. Without a backup, `litek8s volume rebind {claim} --directory DIR --evict` \
-                     gives the volume another directory; if that directory is empty, the application \
-                     starts without its data"
+                     backup. Without a backup, `litek8s restore claim {claim} --empty` starts the application \
+                     without its data"
                 )
             }
             Err(error) => Err(error),

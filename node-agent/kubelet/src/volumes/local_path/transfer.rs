@@ -4,6 +4,7 @@
 //! one of the runtime's, for which the agent's exit would wait.
 
 use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::report::MEASURE_TIMEOUT;
-use super::store::Store;
+use super::store::{Store, check_mounted};
 use crate::streams::{ByteStream, Refusal};
 use crate::volumes::pod_dir::blocking;
 
@@ -73,7 +74,7 @@ impl Request {
 
     pub(crate) async fn stat(self) -> ByteStream {
         let (mut stat, path) = (Stat::default(), self.entry.clone());
-        stat.is_directory = blocking(move || path.is_dir()).await;
+        (stat.is_directory, stat.device) = blocking(move || (path.is_dir(), device_of(&path))).await;
         if self.measure
             && let Ok(Ok(used)) =
                 timeout(MEASURE_TIMEOUT, blocking(move || usage::measure(&self.entry))).await
@@ -129,6 +130,11 @@ impl Request {
         });
         Ok(lines)
     }
+}
+
+fn device_of(path: &Path) -> Option<u64> {
+    check_mounted(path).ok()?;
+    path.ancestors().find_map(|it| it.metadata().ok()).map(|found| found.dev())
 }
 
 /// Whether a volume is at `entry`. A directory to which one was rebound may have the name of another.

@@ -60,6 +60,26 @@ impl Store {
         Ok(missing)
     }
 
+    /// Creates a restored entry without any files, with the mode of a new volume. One that exists is left as it is.
+    pub(crate) fn create_empty(&self, entry: &Path) -> anyhow::Result<()> {
+        let request = Restore {
+            volume: provisioned_for(entry)
+                .context("this is not the name of a volume's directory")?
+                .to_owned(),
+            entry: entry.display().to_string(),
+            partial_entry: format!("{}{}", entry.display(), copies::PARTIAL_SUFFIX),
+            source: "empty".to_owned(),
+            // The command checks the generation when it gives the directory to the claim.
+            generation: u64::MAX,
+            ..Restore::default()
+        };
+        let create = |root: &Path| {
+            litek8s_volume::directory::volume(&root.join(&request.source), 0o777, None)?;
+            Ok(Paths::default())
+        };
+        self.create_restored(&request, Usage::default(), create).map(drop)
+    }
+
     pub(super) fn damage_record(&self, volume: &str) -> PathBuf {
         self.records.join(format!("{volume}{DAMAGED_SUFFIX}"))
     }
@@ -244,6 +264,18 @@ mod tests {
             assert!(error.to_string().contains("the volume pvc-2 uses"), "{error}");
             assert!(result.join("newer").exists());
         }
+    }
+
+    #[test]
+    fn an_empty_directory_is_writable_and_replaces_nothing() {
+        let (_state, store, request) = fixture();
+        let entry = Path::new(&request.entry);
+        store.create_empty(entry).unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&entry.metadata().unwrap()) & 0o777, 0o777);
+        fs::write(entry.join("rows"), "").unwrap();
+        store.create_empty(entry).unwrap();
+        assert_eq!(entries(entry).unwrap(), [entry.join("rows")]);
+        assert!(store.create_empty(&store.folder.join("pvc-1_ns_data")).is_err());
     }
 
     #[test]
