@@ -48,6 +48,7 @@ LONG_PARTS += one-line publish
 LONG_PARTS += containers
 LONG_PARTS += dev-docker dev-podman dev-vm
 LONG_PARTS += lxc
+LONG_PARTS += rebuild
 LONG_PARTS += roles firewall cluster-file three-machines
 LONG_RUN = python3 scripts/long_run.py "$$(scripts/target-dir.sh)/test-long" $(LONG_PARTS) --only $(PARTS)
 
@@ -65,6 +66,7 @@ ABOUT_readme := The README's commands
 ABOUT_readme-upgraded := The README's examples, on a cluster that was upgraded from the latest release
 ABOUT_chart := All scenarios of the chart, on upstream Kubernetes
 ABOUT_tutorial := The tutorial, through pauses, silences and slow lines
+ABOUT_rebuild := The tutorial's VM loses its disk twice, and is rebuilt from a NAS at home and from an S3 server
 ABOUT_recipes := The commands and manifests of docs/recipes
 ABOUT_ports := A port scan from the internet, the LAN and a pod, compared with doctor's list
 ABOUT_argo-cd := Argo CD syncs the tutorial's objects from Git
@@ -135,6 +137,10 @@ long-tutorial:
 	@$(MAKE) test-tutorial LONG=1
 long-cluster-file:
 	@$(MAKE) test-cluster-file LONG=1
+long-rebuild:
+	@scripts/tools.sh rebuild
+	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s
+	@python3 compat/test_rebuild.py "$${LITEK8S_BIN:-$$(scripts/target-dir.sh)/debug/litek8s}"
 long-recipes:
 	@scripts/tools.sh recipes
 	@[ -n "$${LITEK8S_BIN:-}" ] || cargo build --quiet --locked -p litek8s-features -p litek8s

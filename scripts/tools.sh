@@ -15,6 +15,7 @@
 # `tools.sh machines` also brings systemd, sshd, sudo and the image of BusyBox, for machines in namespaces.
 # `tools.sh cluster-file` also brings those, the current OpenSSH, sudo-rs and uutils.
 # `tools.sh tutorial` also brings what `machines` does, Traefik, pebble, and the image of Redis.
+# `tools.sh rebuild` also brings what `machines` does, an S3 server, and the images of Redis and PostgreSQL.
 # `tools.sh recipes` also brings Traefik, clients for DNS and MQTT, and the images that docs/recipes is tested with.
 # `tools.sh laptop` also brings wine, Chromium, a compiler for Windows and the image of BusyBox.
 # `tools.sh windows` brings only Debian packages, among them a compiler for Windows.
@@ -155,7 +156,7 @@ debian_packages() {
 		strip binutils
 		sysctl procps
 	END
-    [[ $1 != tutorial && $1 != machines && $1 != cluster-file ]] || while read -r program package; do
+    [[ $1 != tutorial && $1 != rebuild && $1 != machines && $1 != cluster-file ]] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
 		crun crun
@@ -781,6 +782,10 @@ tutorial)
     python3 scripts/images.py busybox redis
     traefik
     pebble
+    ;;
+rebuild)
+    repository_servers
+    python3 scripts/images.py busybox redis postgres
     ;;
 recipes)
     python3 scripts/images.py busybox dnsmasq minidlna transmission wireguard mosquitto
