@@ -164,7 +164,7 @@ async fn disturbed(monitor: &mut Option<Monitor>) {
             Some(Notice::Link | Notice::Address | Notice::ForeignRoute | Notice::Rule | Notice::Lost) => {
                 break;
             }
-            Some(Notice::Route | Notice::Nft) => {}
+            Some(Notice::Route | Notice::PodRoute | Notice::Nft) => {}
             None => {
                 *monitor = None;
                 return sleep(DEBOUNCE).await;

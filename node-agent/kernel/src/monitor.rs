@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::links::POD_LINK;
 use crate::nft::{NFTABLES_GROUP, concerns};
+use crate::pod_links::POD_PROTOCOL;
 use crate::routing::{API_VIP_METRIC, COEXISTENCE_PROTOCOL};
 use crate::wire::{Attributes, Received, messages};
 use crate::{KernelError, Netns};
@@ -37,6 +38,8 @@ pub enum Notice {
     Route,
     /// A route of another program. The route to a gateway pod may have changed with it.
     ForeignRoute,
+    /// The route to a pod of this node, which comes and goes with the pod.
+    PodRoute,
     /// A routing policy rule.
     Rule,
     /// The VIPs' nftables table.
@@ -158,10 +161,11 @@ fn route_notice(message: &Received<'_>) -> Option<Notice> {
         20 | 21 if is_of_api_vip(bytes) => None,
         20 | 21 => Some(Notice::Address),
         // Byte 5 of `struct rtmsg` is `rtm_protocol`.
-        24 | 25 if matches!(bytes.get(16 + 5), Some(&(PROTOCOL | COEXISTENCE_PROTOCOL))) => {
-            Some(Notice::Route)
-        }
-        24 | 25 => Some(Notice::ForeignRoute),
+        24 | 25 => Some(match bytes.get(16 + 5) {
+            Some(&(PROTOCOL | COEXISTENCE_PROTOCOL)) => Notice::Route,
+            Some(&POD_PROTOCOL) => Notice::PodRoute,
+            _ => Notice::ForeignRoute,
+        }),
         32 | 33 => Some(Notice::Rule),
         80 if is_rp_filter_change(bytes) => Some(Notice::Link),
         _ => None,

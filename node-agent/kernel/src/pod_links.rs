@@ -17,6 +17,8 @@ use crate::links::{hairpin_mode, link_at};
 use crate::{KernelError, Link, Links, Netns};
 
 pub(crate) const LOOPBACK_INDEX: u32 = 1;
+/// The routing protocol number of the node's routes to its pods.
+pub(crate) const POD_PROTOCOL: u8 = 121;
 
 /// How a node reaches a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -211,5 +213,8 @@ impl Links {
 
 fn pod_route(link: &Link, address: IpAddr) -> RouteMessage {
     let route = RouteMessageBuilder::<IpAddr>::new_static().output_interface(link.index);
-    route.destination_prefix(address, IpNet::from(address).prefix_len()).scope(RouteScope::Link).build()
+    let mut route =
+        route.destination_prefix(address, IpNet::from(address).prefix_len()).scope(RouteScope::Link).build();
+    route.header.protocol = RouteProtocol::Other(POD_PROTOCOL);
+    route
 }

@@ -98,6 +98,25 @@ async fn a_monitor_reports_every_link_but_those_of_pods() {
 }
 
 #[tokio::test]
+async fn a_routed_pod_comes_and_goes_without_a_foreign_change() {
+    let (node, pod) = (Scratch::new(), Scratch::new());
+    node.sh("ip link set lo up && ip addr add 192.0.2.1/32 dev lo");
+    let (links, name) = (Links::open(&node.netns).unwrap(), pod_link(7));
+    links.add_veth(&name, "eth0", &pod.netns).await.unwrap();
+    node.netns.write_sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1").unwrap();
+    let (link, mut monitor) = (links.get(&name).await.unwrap(), Monitor::without_vips(&node.netns).unwrap());
+
+    let addresses = [("192.0.2.7/24".parse().unwrap(), "192.0.2.1".parse().unwrap())];
+    links.route_to_pod(&link, &addresses).await.unwrap();
+    links.delete_pod_routes(&link, &[addresses[0].0.addr()]).await.unwrap();
+    node.sh(&format!("ip route add 192.0.2.8 dev {name} proto static src 192.0.2.1"));
+    for expected in [Notice::PodRoute, Notice::PodRoute, Notice::ForeignRoute] {
+        let notice = tokio::time::timeout(Duration::from_secs(20), monitor.next()).await.unwrap();
+        assert_eq!(notice, Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn answers_are_there_however_late_the_runtime_is() {
     let (near, far) = (Scratch::new(), Scratch::new());
     Links::open(&near.netns).unwrap().add_veth("eth0", "eth0", &far.netns).await.unwrap();

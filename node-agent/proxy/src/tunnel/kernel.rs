@@ -54,7 +54,7 @@ impl Kernel {
         let notice = async {
             let Some(monitor) = &mut self.monitor else { return std::future::pending().await };
             while let Some(notice) = monitor.next().await {
-                if !matches!(notice, Notice::Nft | Notice::Route) {
+                if !matches!(notice, Notice::Nft | Notice::Route | Notice::PodRoute) {
                     return;
                 }
             }
