@@ -1,6 +1,7 @@
 """dnsperf asks from a pod for 1,000 Services, and for as many names that do not exist. dnsmasq has the same records,
-and runs once in another pod and once on the node itself; the three servers take turns. A lookup is that of a new name
-under a policy by domain name. A policy's edit is counted until its status says that it is enforced.
+and runs once in another pod and once on the node itself; the three servers take turns. In the flood, a third pod keeps
+60,000 queries open, while the first asks 1,000 times a second. A lookup is that of a new name under a policy by domain
+name. A policy's edit is counted until its status says that it is enforced.
 
 Each of the policies allows one port of one pod, and they are spread over ten pods of one node. Processor time is that
 of the whole process. `ROUNDS=N` in the environment sets the number of turns.
@@ -64,6 +65,18 @@ def queries_per_second(client: Path, server: str, queries: Path, seconds: int) -
     return sum(codes.values()) / seconds if is_right else None
 
 
+def lost_in_flood(client: Path, flooder: Path, queries: Path) -> float:
+    """The percentage of the client's queries that get no answer."""
+    dnsperf = f"dnsperf -s {CLUSTER_DNS} -d {queries}".split()
+    flood = ["nsenter", f"--net={flooder}", *dnsperf, *f"-l {DNS_SECONDS + 1} -q 60000 -t 0.2".split()]
+    with subprocess.Popen(flood, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as flooding:
+        text = run("nsenter", f"--net={client}", *dnsperf, *f"-l {DNS_SECONDS} -Q 1000 -q 300 -t 2".split())
+    if flooding.returncode != 0:
+        raise RuntimeError("the flood has failed")
+    sent, lost = map(int, re.findall(r"Queries (?:sent|lost): +(\d+)", text))
+    return 100 * lost / sent
+
+
 def throughput(node: DevCluster, api: PodApi) -> list[Row]:
     connection, hosts, queries = (
         api.connect(),
@@ -104,11 +117,13 @@ def throughput(node: DevCluster, api: PodApi) -> list[Row]:
         for _ in range(ROUNDS):
             for server, measured in rates.items():
                 measured.append(rate(server, DNS_SECONDS))
+    lost = lost_in_flood(client, node.find_pod("p2")[1], queries)
     ours, in_pod, on_node = map(statistics.median, rates.values())
     return [
         Row("DNS queries a second", "", [round(ours)]),
         Row("… against dnsmasq in a pod", "×", [ours / in_pod]),
         Row("… against dnsmasq on the node", "×", [ours / on_node]),
+        Row("a pod's queries that are lost in another pod's flood", "%", [lost]),
     ]
 
 

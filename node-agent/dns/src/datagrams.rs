@@ -1,13 +1,14 @@
-//! The UDP socket, which is read and written in batches. Under load, one system call serves many queries, and a client is
+//! A UDP socket, which is read and written in batches. Under load, one system call serves many queries, and a client is
 //! woken once for all of its responses. A single query never waits for others.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, UdpSocket};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use litek8s_kernel::register_readable;
+use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmmsg, sendto};
-use tokio::io::unix::AsyncFd;
+use tokio::io::unix::{AsyncFd, AsyncFdReadyGuard};
 
 use crate::message::MAX_DATAGRAM;
 
@@ -55,25 +56,22 @@ impl Datagrams {
         register_readable(socket.into()).map(Self)
     }
 
-    /// Replaces the queries of `batch` with those that have arrived, and waits if there are none. Cancel-safe.
-    pub(crate) async fn receive(&self, batch: &mut Batch) -> io::Result<()> {
-        loop {
-            let mut ready = self.0.readable().await?;
-            let Ok(received) = ready.try_io(|_| self.read(batch)) else { continue };
-            // The kernel has found the queue empty, so another call would only confirm that.
-            if received.is_ok() && !batch.is_full() {
-                ready.clear_ready();
-            }
-            return received;
-        }
+    /// Waits until a query may have arrived. Cancel-safe.
+    pub(crate) async fn readable(&self) -> io::Result<AsyncFdReadyGuard<'_, OwnedFd>> {
+        self.0.readable().await
     }
 
-    fn read(&self, batch: &mut Batch) -> io::Result<()> {
+    /// Replaces the queries of `batch` with those that have arrived. Unless it is full then, the socket is empty.
+    pub(crate) fn receive(&self, batch: &mut Batch) -> io::Result<()> {
         let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(BATCH, None);
         let mut buffers =
             Vec::from_iter(batch.bytes.chunks_mut(BUFFER).map(|buffer| [IoSliceMut::new(buffer)]));
-        let messages = recvmmsg(self.0.as_raw_fd(), &mut headers, &mut buffers, MsgFlags::empty(), None)?;
         batch.received.clear();
+        let messages = match recvmmsg(self.0.as_raw_fd(), &mut headers, &mut buffers, MsgFlags::empty(), None)
+        {
+            Err(Errno::EAGAIN) => return Ok(()),
+            received => received?,
+        };
         batch.received.extend(messages.map_while(|message| Some((message.address?, message.bytes))));
         Ok(())
     }
@@ -95,6 +93,12 @@ impl Datagrams {
 
     pub(crate) fn send(&self, client: &SockaddrStorage, response: &[u8]) {
         let _ = sendto(self.0.as_raw_fd(), response, client, MsgFlags::empty());
+    }
+}
+
+impl AsFd for Datagrams {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }
 

@@ -24,7 +24,7 @@ use crate::resolver::Resolver;
 use crate::sockets::Sockets;
 use crate::view::View;
 use crate::zone::Zone;
-use crate::{AnswerObserver, DnsOptions, checkpoint, follow, server};
+use crate::{AnswerObserver, DnsOptions, checkpoint, follow, queues, server};
 
 /// What a node's DNS is built from.
 pub struct Config {
@@ -167,6 +167,7 @@ impl Dns {
                 let resolver = Resolver::new(zone, changes.clone(), forwarder, metrics.clone())
                     .clients(clients)
                     .observer(observer);
+                let udp = with_queues(&namespace, udp);
                 let link = DnsLink::open(&Netns::current()?, namespace)?;
                 let (file, view) = (checkpoint.clone(), changes.clone());
                 client.diagnostics().register(move || checkpoint::diagnose(&file, &view.borrow()));
@@ -197,17 +198,28 @@ impl Dns {
     }
 }
 
+/// The socket `first`, and then those of the pods' [`queues`].
+fn with_queues(namespace: &Netns, first: UdpSocket) -> Vec<UdpSocket> {
+    let split = || anyhow::Ok(namespace.run(|| queues::split(&first))??);
+    let others = split().unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to open a DNS socket for each pod, continuing with one for all");
+        Vec::new()
+    });
+    [first].into_iter().chain(others).collect()
+}
+
 /// Answers on a thread of its own: a flood takes one processor at most and delays no other component, and no query waits
 /// for those or wakes a second thread.
 fn spawn_server(
-    udp: UdpSocket,
+    udp: Vec<UdpSocket>,
     tcp: TcpListener,
     resolver: Resolver,
     shutdown: CancellationToken,
 ) -> anyhow::Result<oneshot::Receiver<anyhow::Result<()>>> {
     let serve = move || {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            server::serve(Datagrams::new(udp)?, tcp.try_into()?, resolver, &shutdown).await;
+            let udp = udp.into_iter().map(Datagrams::new).collect::<Result<_, _>>()?;
+            server::serve(udp, tcp.try_into()?, resolver, &shutdown).await;
             anyhow::Ok(())
         })
     };

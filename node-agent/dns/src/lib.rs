@@ -34,6 +34,7 @@ mod datagrams;
 mod limiter;
 mod link;
 mod metrics;
+mod queues;
 mod server;
 mod sockets;
 

@@ -48,7 +48,7 @@ impl Relay {
             .relay_to([SocketAddr::new(cluster, PORT)].into());
         let stop = CancellationToken::new();
         let relay = Self { _stop: stop.clone().drop_guard() };
-        tokio::spawn(async move { server::serve(udp, tcp, resolver, &stop).await });
+        tokio::spawn(async move { server::serve(vec![udp], tcp, resolver, &stop).await });
         Ok(relay)
     }
 }

@@ -1,7 +1,8 @@
-//! Serves UDP and TCP. A datagram that can be answered at once takes no task.
+//! Serves UDP and TCP.
 
 #[cfg(test)]
 mod tests;
+mod udp;
 
 use std::io;
 use std::net::IpAddr;
@@ -15,68 +16,33 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::datagrams::{self, Batch, Datagrams};
+use crate::datagrams::Datagrams;
 use crate::limiter::Limiter;
 use crate::message::{MAX_DATAGRAM, Transport};
 use crate::resolver::{Outcome, Resolver};
+use udp::UdpServer;
 
-/// The most datagrams that wait for their answer, in all and of one client.
-const MAX_DEFERRED: (usize, usize) = (1024, 256);
 /// The most TCP connections, in all and of one client.
 const MAX_CONNECTIONS: (usize, usize) = (256, 64);
 /// The time in which a client must send a whole query, and take a whole response (RFC 7766, section 6.2.3).
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long queries that were read already may delay the agent's end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after a datagram could not be received.
-const RETRY: Duration = Duration::from_millis(100);
 
-/// Answers until `shutdown`. What has not been read by then stays in the sockets, for the next agent.
+/// Answers until `shutdown`. What has not been read by then stays in `tcp` and the first of `udp`, for the next agent.
 pub(crate) async fn serve(
-    udp: Datagrams,
+    udp: Vec<Datagrams>,
     tcp: TcpListener,
     resolver: Resolver,
     shutdown: &CancellationToken,
 ) {
     let (resolver, tasks) = (Arc::new(resolver), TaskTracker::new());
-    let both = async {
-        tokio::join!(serve_udp(Arc::new(udp), &resolver, &tasks), serve_tcp(tcp, &resolver, &tasks, shutdown))
-    };
+    let udp = UdpServer::new(udp, &resolver, &tasks);
+    let both = async { tokio::join!(udp.run(), serve_tcp(tcp, &resolver, &tasks, shutdown)) };
     shutdown.run_until_cancelled(both).await;
+    udp.close();
     tasks.close();
     let _ = timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await;
-}
-
-async fn serve_udp(socket: Arc<Datagrams>, resolver: &Arc<Resolver>, tasks: &TaskTracker) {
-    let (deferred, mut batch) = (Limiter::<IpAddr>::new(MAX_DEFERRED.0, MAX_DEFERRED.1), Batch::new());
-    loop {
-        if let Err(error) = socket.receive(&mut batch).await {
-            tracing::warn!(%error, retry = true, "failed to receive a DNS query, retrying");
-            tokio::time::sleep(RETRY).await;
-            continue;
-        }
-        for (sender, packet, response) in batch.queries() {
-            let Some(client) = datagrams::ip(sender) else { continue };
-            let Outcome::Deferred(request) = resolver.handle(client, packet, Transport::Udp, response) else {
-                continue;
-            };
-            let Some(permit) = deferred.acquire(client) else {
-                resolver.refuse(request, response);
-                continue;
-            };
-            let (socket, resolver, sender) = (socket.clone(), resolver.clone(), *sender);
-            tasks.spawn(async move {
-                let (_permit, mut response) = (permit, Vec::new());
-                resolver.finish(client, request, &mut response).await;
-                socket.send(&sender, &response);
-            });
-        }
-        socket.respond(&batch);
-        // More queries are waiting, and the other tasks need their turn.
-        if batch.is_full() {
-            tokio::task::yield_now().await;
-        }
-    }
 }
 
 async fn serve_tcp(

@@ -8,11 +8,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use anyhow::Context;
 use litek8s_kernel::Netns;
 use nix::errno::Errno;
-use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Socket, Type};
 
+use crate::queues;
+
 pub(crate) const PORT: u16 = 53;
-/// In bytes. The kernel doubles it, and has room for about 2,500 queries then.
+/// In bytes. The kernel doubles it, and has room for about 2,500 queries that wait for the next agent.
 const RECEIVE_BUFFER: usize = 1 << 20;
 const BACKLOG: i32 = 1024;
 
@@ -45,10 +46,7 @@ impl Sockets {
 
 fn listen() -> io::Result<(UdpSocket, TcpListener)> {
     let (udp, tcp) = (bind(Type::DGRAM)?, bind(Type::STREAM)?);
-    // Only the first may exceed `net.core.rmem_max`, and it is not allowed in a user namespace.
-    if setsockopt(&udp, sockopt::RcvBufForce, &RECEIVE_BUFFER).is_err() {
-        udp.set_recv_buffer_size(RECEIVE_BUFFER)?;
-    }
+    queues::set_receive_buffer(&udp, RECEIVE_BUFFER)?;
     tcp.listen(BACKLOG)?;
     Ok((udp.into(), tcp.into()))
 }

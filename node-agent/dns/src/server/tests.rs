@@ -15,6 +15,7 @@ use crate::clients::{Clients, Forwarding};
 use crate::fixtures::{name, seeded, view};
 use crate::forward::{Forwarder, MAX_QUESTIONS};
 use crate::metrics::Metrics;
+use crate::queues;
 use crate::settings::Settings;
 use crate::view::View;
 use crate::zone::Zone;
@@ -37,7 +38,7 @@ async fn listen(resolver: Resolver) -> (SocketAddr, SocketAddr) {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = (udp.local_addr().unwrap(), tcp.local_addr().unwrap());
     let udp = Datagrams::new(udp.into_std().unwrap()).unwrap();
-    tokio::spawn(async move { serve(udp, tcp, resolver, &CancellationToken::new()).await });
+    tokio::spawn(async move { serve(vec![udp], tcp, resolver, &CancellationToken::new()).await });
     addresses
 }
 
@@ -185,6 +186,64 @@ async fn each_query_of_a_burst_gets_its_own_response() {
             let address = Message::from_vec(&packet[..length]).unwrap().answers[0].data.ip_addr();
             assert_eq!(address, Some([10, 0, index, number].into()));
         }
+    }
+}
+
+/// Returns the socket that outlasts the server, and all sockets.
+fn split_socket() -> (std::net::UdpSocket, Vec<Datagrams>) {
+    let first = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    first.set_nonblocking(true).unwrap();
+    let all = [first.try_clone().unwrap()].into_iter().chain(queues::split(&first).unwrap());
+    (first, all.map(|socket| Datagrams::new(socket).unwrap()).collect())
+}
+
+/// Sends queries from `127.0.0.HOST`, and lets no task of this thread run.
+fn ask_from(host: u8, server: SocketAddr, count: usize) -> UdpSocket {
+    let client = std::net::UdpSocket::bind((IpAddr::from([127, 0, 0, host]), 0)).unwrap();
+    let packet = query("web.ns.svc.cluster.local");
+    for _ in 0..count {
+        client.send_to(&packet, server).unwrap();
+    }
+    client.set_nonblocking(true).unwrap();
+    UdpSocket::from_std(client).unwrap()
+}
+
+async fn expect_answer(client: &UdpSocket) {
+    let mut packet = [0; 512];
+    let length = timeout(Duration::from_secs(30), client.recv(&mut packet)).await.unwrap().unwrap();
+    assert_eq!(Message::from_vec(&packet[..length]).unwrap().answers.len(), 1);
+}
+
+#[tokio::test]
+async fn a_client_that_fills_its_queue_takes_no_query_from_others() {
+    let ((first, udp), tcp) = (split_socket(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let (server, resolver) = (first.local_addr().unwrap(), resolver(&watch::Sender::new(view())));
+    let _flood = ask_from(2, server, 10_000);
+    let others = [1, 3, 130, 254].map(|host| ask_from(host, server, 1));
+    tokio::spawn(async move { serve(udp, tcp, resolver, &CancellationToken::new()).await });
+    for client in &others {
+        expect_answer(client).await;
+    }
+}
+
+#[tokio::test]
+async fn no_query_is_lost_between_two_agents() {
+    let (first, udp) = split_socket();
+    let server = first.local_addr().unwrap();
+    let (resolver, tasks) = (Arc::new(resolver(&watch::Sender::new(view()))), TaskTracker::new());
+    let early = ask_from(2, server, 40);
+    UdpServer::new(udp, &resolver, &tasks).close();
+    for _ in 0..40 {
+        expect_answer(&early).await;
+    }
+
+    let late = ask_from(3, server, 1);
+    let others = queues::split(&first).unwrap();
+    let udp = [first].into_iter().chain(others).map(|socket| Datagrams::new(socket).unwrap());
+    let next = UdpServer::new(udp.collect(), &resolver, &tasks);
+    tokio::select! {
+        () = next.run() => panic!("the server has ended"),
+        () = expect_answer(&late) => {}
     }
 }
 
