@@ -4,11 +4,15 @@
 //! *class*: the rules that hold for this port, as lookups of the peer. So its cost grows with neither peers nor ports.
 //! Chains and sets are named by their content, so pods share them, and a pod that comes or goes changes only elements.
 //!
+//! The classes of a pod follow from its policies alone, so a [`Compiler`] keeps them while those stay the same.
+//!
 //! `return` allows a connection: each lane is entered by `jump`, and continues only by `goto`.
 
 mod classes;
 mod lane;
+mod maps;
 mod peers;
+mod profiles;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,6 +27,7 @@ use sha2::{Digest, Sha256};
 use crate::view::{Direction, View};
 use lane::Lane;
 pub(crate) use peers::domain_set_name;
+use profiles::Profiles;
 
 /// The name of the tables, in the families `inet`, `netdev` and `bridge`.
 pub(crate) const TABLE: &str = "litek8s-policy";
@@ -59,20 +64,37 @@ pub(crate) struct Ruleset {
     pub(crate) sites: DropSites,
 }
 
-/// With `log`, drops are also sent to the packet log.
-pub(crate) fn compile(view: &View, log: bool) -> Ruleset {
-    if view.subjects.is_empty() {
-        return Ruleset::default();
+/// Compiles one view after the other. The table of a view does not depend on the earlier ones.
+#[derive(Default)]
+pub(crate) struct Compiler {
+    /// The profiles of the last view.
+    profiles: Profiles,
+}
+
+impl Compiler {
+    /// With `log`, drops are also sent to the packet log.
+    pub(crate) fn compile(&mut self, view: &View, log: bool) -> Ruleset {
+        let mut earlier = std::mem::replace(&mut self.profiles, Profiles::new(view));
+        if view.subjects.is_empty() {
+            return Ruleset::default();
+        }
+        let mut builder = Builder { view, log, table: Table::new(TABLE), sites: DropSites::new() };
+        // What is enforced comes first, so that the audit counts only what has passed.
+        let lanes = [false, true]
+            .into_iter()
+            .flat_map(|audit| [Direction::Egress, Direction::Ingress].map(|direction| (audit, direction)))
+            .flat_map(|(audit, direction)| Family::ALL.map(|family| Lane { audit, direction, family }));
+        let lanes: Vec<Lane> =
+            lanes.filter(|lane| builder.lane(*lane, &mut self.profiles, &mut earlier)).collect();
+        builder.hooks(&lanes);
+        Ruleset { table: Some(builder.table), sites: builder.sites }
     }
-    let mut builder = Builder { view, log, table: Table::new(TABLE), sites: DropSites::new() };
-    // What is enforced comes first, so that the audit counts only what has passed.
-    let lanes = [false, true]
-        .into_iter()
-        .flat_map(|audit| [Direction::Egress, Direction::Ingress].map(|direction| (audit, direction)))
-        .flat_map(|(audit, direction)| Family::ALL.map(|family| Lane { audit, direction, family }));
-    let lanes: Vec<Lane> = lanes.filter(|lane| builder.lane(*lane)).collect();
-    builder.hooks(&lanes);
-    Ruleset { table: Some(builder.table), sites: builder.sites }
+}
+
+/// Compiles a first view.
+#[cfg(test)]
+pub(crate) fn compile(view: &View, log: bool) -> Ruleset {
+    Compiler::default().compile(view, log)
 }
 
 struct Builder<'a> {

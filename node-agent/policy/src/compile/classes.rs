@@ -5,19 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use litek8s_crds::policy::{self, Action, Id, Policy, PolicyRef, PortRange, Protocol, Tier};
 use litek8s_nft::{Chain, Rule, Verdict};
 
-use super::lane::Lane;
-use super::peers::PeerUnion;
-use super::{Builder, digest};
-use crate::view::View;
-
-/// Why a connection is denied.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cause {
-    /// No rule of the pod's NetworkPolicies allows it.
-    Isolation,
-    /// A rule of this ClusterNetworkPolicy denies it.
-    Rule(PolicyRef),
-}
+use super::digest;
+use super::lane::{Cause, Lane};
+use super::peers::{PeerSet, PeerSets, PeerUnion, SetKinds};
 
 /// The classes of all pods that have the same policies.
 pub(super) struct Profile {
@@ -27,15 +17,18 @@ pub(super) struct Profile {
     pub(super) others: Verdict,
     /// The denials that the classes lead to, each with the policy under which it is counted.
     pub(super) denials: BTreeMap<Cause, PolicyRef>,
+    /// The chains of the classes, and the sets that those look up, by name.
+    pub(super) chains: BTreeMap<String, Chain>,
+    pub(super) sets: BTreeMap<String, PeerSet>,
 }
 
 impl Profile {
     /// `policies` are in the order in which they are asked.
-    pub(super) fn compile(builder: &mut Builder<'_>, lane: Lane, policies: &[&Policy]) -> Self {
+    pub(super) fn compile(lane: Lane, policies: &[&Policy], kinds: &SetKinds) -> Self {
         let mut steps = Vec::new();
         for &policy in policies {
             for rule in lane.direction.rules(policy).into_iter().flatten() {
-                steps.extend(Step::of(builder.view, policy, rule));
+                steps.extend(Step::of(kinds, policy, rule));
             }
         }
         let mut isolating = policies.iter().filter(|policy| policy.tier == Tier::NetworkPolicy);
@@ -44,7 +37,8 @@ impl Profile {
             step.domains.is_some() || step.rule.ports.as_ref().is_none_or(|ports| !ports.named.is_empty())
         };
         let mut classes = Classes {
-            builder,
+            peers: PeerSets::new(lane, kinds),
+            chains: BTreeMap::new(),
             lane,
             steps: &steps,
             unnumbered: (0..steps.len()).filter(|index| has_other_ports(&steps[*index])).collect(),
@@ -55,7 +49,7 @@ impl Profile {
         let others = classes.class(BTreeSet::new());
         let ports =
             numbered(&steps).into_iter().map(|(range, steps)| (range, classes.class(steps))).collect();
-        Self { ports, others, denials: classes.denials }
+        Self { ports, others, denials: classes.denials, chains: classes.chains, sets: classes.peers.used }
     }
 }
 
@@ -69,9 +63,9 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    fn of(view: &View, policy: &'a Policy, rule: &'a policy::Rule) -> impl Iterator<Item = Self> {
+    fn of(kinds: &SetKinds, policy: &'a Policy, rule: &'a policy::Rule) -> impl Iterator<Item = Self> {
         let sets = rule.peers.iter().flat_map(|peers| &peers.sets);
-        let domains = sets.filter(|set| view.is_domain_set(**set)).copied().map(Some);
+        let domains = sets.filter(|set| kinds.domains.contains(set)).copied().map(Some);
         domains.chain([None]).map(move |domains| Step { policy, rule, domains })
     }
 }
@@ -109,8 +103,9 @@ fn numbered(steps: &[Step<'_>]) -> BTreeMap<PortRange, BTreeSet<usize>> {
     listed
 }
 
-struct Classes<'a, 'view> {
-    builder: &'a mut Builder<'view>,
+struct Classes<'a> {
+    peers: PeerSets<'a>,
+    chains: BTreeMap<String, Chain>,
     lane: Lane,
     steps: &'a [Step<'a>],
     /// The steps that may match whatever the port: those for all ports, for named ports and for domain names.
@@ -125,7 +120,7 @@ struct Classes<'a, 'view> {
 /// has to match too.
 type Run = (Verdict, BTreeMap<Option<Id>, PeerUnion>);
 
-impl Classes<'_, '_> {
+impl Classes<'_> {
     /// Where a connection goes whose port these steps list by its number.
     fn class(&mut self, numbered: BTreeSet<usize>) -> Verdict {
         if let Some(known) = self.known.get(&numbered) {
@@ -177,7 +172,7 @@ impl Classes<'_, '_> {
         let mut rules = Vec::new();
         for (verdict, peers) in runs {
             for (named, peers) in peers {
-                let alternatives = self.builder.matches(self.lane, named, peers);
+                let alternatives = self.peers.matches(named, peers);
                 rules.extend(
                     alternatives.into_iter().map(|matches| Rule::new(matches, [verdict.clone().into()])),
                 );
@@ -188,7 +183,7 @@ impl Classes<'_, '_> {
         }
         rules.push(Rule::always(otherwise));
         let name = format!("class-{}", digest(&rules));
-        self.builder.table.chains.insert(name.clone(), Chain::regular(rules));
+        self.chains.insert(name.clone(), Chain::regular(rules));
         Verdict::Goto(name)
     }
 

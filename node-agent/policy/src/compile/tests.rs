@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use litek8s_nft::{Change, diff};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::Attachment;
@@ -41,6 +41,33 @@ fn a_peer_that_comes_is_one_element() {
         matches!(changes.as_slice(), [Change::AddElements(_, _, added)] if added.len() == 1),
         "{changes:?}"
     );
+}
+
+#[test]
+fn only_the_pods_of_a_changed_policy_are_compiled_again_and_the_table_is_the_same() {
+    let mut compiler = Compiler::default();
+    let mut compiled = |policies: &[Value], members: &[Value]| {
+        let view = view(policies.to_vec(), members.to_vec());
+        let (next, first) = (compiler.compile(&view, true), compile(&view, true));
+        assert_eq!((next.table, next.sites), (first.table, first.sites));
+        compiler.profiles.misses
+    };
+    // Each pod has a profile for each family and direction.
+    let (mut policies, mut members) = every_kind();
+    assert_eq!(compiled(&policies, &members), 8);
+    members.push(json!({"set": Id(0x10), "addresses": ["10.42.7.7"]}));
+    assert_eq!(compiled(&policies, &members), 0, "a new peer");
+
+    let five_sets = |port| json!({"ingress": [rule("Accept", &[2, 3, 4, 5, 0x10], &[("TCP", port, port)])]});
+    policies.push(policy("first", 5, five_sets(80)));
+    assert_eq!(compiled(&policies, &members), 2, "a new policy, which moves the others");
+    policies[4] = policy("first", 5, five_sets(81));
+    assert_eq!(compiled(&policies, &members), 2, "an edit");
+
+    let many = Vec::from_iter((0..2000).map(|host| format!("fd42:1::{host}")));
+    members.push(json!({"set": Id(0x10), "addresses": many}));
+    assert_eq!(compiled(&policies, &members), 10, "a set that is too large to be merged");
+    assert_eq!(compiled(&[], &members), 0);
 }
 
 #[test]

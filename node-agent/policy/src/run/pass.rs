@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use crate::attachment::{Attachment, ports};
 use crate::book::Snapshot;
 use crate::checkpoint::revision;
-use crate::compile::{DropSites, compile};
+use crate::compile::{Compiler, DropSites};
 use crate::dataplane::Dataplane;
 use crate::domains;
 use crate::gate::Attachments;
@@ -46,6 +46,7 @@ pub(super) struct Outcome {
 
 pub(super) fn reconcile(
     dataplane: &mut Dataplane,
+    compiler: &mut Compiler,
     inputs: &Inputs,
     book: &Snapshot,
     views: &watch::Sender<Arc<View>>,
@@ -58,7 +59,7 @@ pub(super) fn reconcile(
         return Outcome { guarded, written: Ok(false), sites: DropSites::new() };
     };
     let view = Arc::new(View::new(with_orphans(rules.clone(), &inputs.orphans), &inputs.attachments));
-    let mut ruleset = compile(&view, inputs.logs);
+    let mut ruleset = compiler.compile(&view, inputs.logs);
     if let Some(table) = &mut ruleset.table {
         domains::fill(table, &view, book);
     }

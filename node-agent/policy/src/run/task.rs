@@ -22,6 +22,7 @@ use super::saved::Saved;
 use super::update::Update;
 use crate::ack::Ack;
 use crate::checkpoint::{Checkpoints, GatewayPods, Objects};
+use crate::compile::Compiler;
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
 use crate::metrics::PolicyMetrics;
@@ -47,6 +48,7 @@ pub(super) struct Outputs {
 
 pub(super) struct Task {
     dataplane: Arc<Mutex<Dataplane>>,
+    compiler: Compiler,
     inputs: Inputs,
     outputs: Outputs,
     orphan_checkpoint: OrphanCheckpoint,
@@ -87,6 +89,7 @@ impl Task {
         };
         Self {
             dataplane,
+            compiler: Compiler::default(),
             inputs,
             outputs,
             orphan_checkpoint: checkpoints.orphans.clone(),
@@ -260,8 +263,11 @@ impl Task {
         let book = self.outputs.lookups.take_all(&self.inputs.attachments);
         let (began, inputs) = (Instant::now(), self.inputs.clone());
         let (dataplane, views) = (self.dataplane.clone(), self.outputs.views.clone());
-        let Outcome { guarded, written, sites } =
-            spawn_blocking(move || reconcile(&mut lock(&dataplane), &inputs, &book, &views)).await?;
+        let mut compiler = std::mem::take(&mut self.compiler);
+        let pass =
+            move || (reconcile(&mut lock(&dataplane), &mut compiler, &inputs, &book, &views), compiler);
+        let (Outcome { guarded, written, sites }, compiler) = spawn_blocking(pass).await?;
+        self.compiler = compiler;
         self.metrics.sync_duration.observe(began.elapsed().as_secs_f64());
 
         let (is_guard_changed, is_table_changed) = (matches!(guarded, Ok(true)), matches!(written, Ok(true)));
