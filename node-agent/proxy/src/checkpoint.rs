@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{Resource, ResourceExt};
 use litek8s_crds::client_address::ANNOTATION_PRESERVE;
@@ -53,6 +53,9 @@ pub(crate) struct Saved {
     pub(crate) servers: BTreeSet<IpAddr>,
     #[serde(default, skip_serializing_if = "Pods::is_empty")]
     pub(crate) pods: Pods,
+    /// How many changes of this run had to be saved at once.
+    #[serde(skip)]
+    pub(crate) urgent_changes: u64,
 }
 
 pub(crate) fn file(state_dir: &Path) -> Checkpoint {
@@ -69,33 +72,48 @@ impl Saved {
         Ok(Some(saved))
     }
 
-    /// What keeps clients out, and Services off other machines' addresses. A change of it is saved at once, so that a
-    /// power cut does not undo it.
-    pub(crate) fn restrictions(&self) -> impl PartialEq + Send + use<> {
-        let sources =
-            self.services.iter().filter_map(|it| it.annotations().get(ANNOTATION_CLUSTER_IP_SOURCES));
-        let grants = self.vips.iter().flat_map(|all| all.iter());
-        let conflicts = grants.filter(|(_, grant)| grant.state == GrantState::Conflict).map(|(ip, _)| *ip);
-        let confined = self.services.iter().filter_map(|service| {
-            let (asks, allocated) =
-                (requests_address(service), service.annotations().get(ANNOTATION_ALLOCATED));
-            (asks || allocated.is_some()).then(|| (asks, allocated.cloned()))
-        });
-        (
-            self.source_ranges(),
-            Vec::from_iter(sources.cloned()),
-            Vec::from_iter(conflicts),
-            Vec::from_iter(confined),
-        )
+    /// Takes the next state. A change of what keeps clients out, or Services off other machines' addresses, is urgent, so
+    /// that a power cut does not undo it. A new Service can wait, because it is not served at all without a record.
+    pub(crate) fn replace(&mut self, next: Self) {
+        let is_restricted_otherwise = |old: &Arc<Service>| match next.service(old) {
+            Some(new) => !Arc::ptr_eq(old, new) && restrictions(old) != restrictions(new),
+            None => is_exposed(old),
+        };
+        let is_urgent =
+            self.conflicts().ne(next.conflicts()) || self.services.iter().any(is_restricted_otherwise);
+        *self = Self { urgent_changes: self.urgent_changes + u64::from(is_urgent), ..next };
     }
 
-    fn source_ranges(&self) -> Vec<(Option<String>, Vec<String>)> {
-        let restricted = self.services.iter().filter_map(|service| {
-            let ranges = source_ranges(service)?.into_iter().map(str::to_owned).collect();
-            Some((service.spec.as_ref()?.cluster_ip.clone(), ranges))
-        });
-        restricted.collect()
+    /// The Service with the namespace and name of `other`.
+    fn service(&self, other: &Service) -> Option<&Arc<Service>> {
+        let key = (&other.metadata.namespace, &other.metadata.name);
+        let index =
+            self.services.binary_search_by(|one| (&one.metadata.namespace, &one.metadata.name).cmp(&key));
+        self.services.get(index.ok()?)
     }
+
+    /// The VIPs that another machine answers for.
+    fn conflicts(&self) -> impl Iterator<Item = &IpAddr> {
+        let grants = self.vips.iter().flat_map(|all| all.iter());
+        grants.filter(|(_, grant)| grant.state == GrantState::Conflict).map(|(ip, _)| ip)
+    }
+}
+
+/// What limits the clients and the addresses of a Service.
+fn restrictions(service: &Service) -> impl PartialEq {
+    let annotations =
+        [ANNOTATION_CLUSTER_IP_SOURCES, ANNOTATION_ALLOCATED].map(|key| service.annotations().get(key));
+    (source_ranges(service), requests_address(service), annotations)
+}
+
+/// Whether clients outside the cluster may reach a Service, or by its annotation all cluster IPs.
+fn is_exposed(service: &Service) -> bool {
+    let has_outside_address = |spec: &ServiceSpec| {
+        matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"))
+            || spec.external_ips.as_ref().is_some_and(|all| !all.is_empty())
+    };
+    service.spec.as_ref().is_some_and(has_outside_address)
+        || service.annotations().contains_key(ANNOTATION_CLUSTER_IP_SOURCES)
 }
 
 /// Without the metadata that the proxy does not read, which is often the larger part.
@@ -143,7 +161,7 @@ mod tests {
         let service = serde_json::from_value(serde_json::json!({"metadata": metadata, "spec": {}})).unwrap();
         let saved = Saved { services: vec![Arc::new(service)], ..Saved::default() };
         let read: Saved = serde_json::from_value(serde_json::to_value(saved).unwrap()).unwrap();
-        assert_eq!(read.source_ranges(), [(None, vec!["192.0.2.0/24".to_owned()])]);
+        assert_eq!(source_ranges(&read.services[0]), Some(vec!["192.0.2.0/24"]));
     }
 
     #[test]
@@ -154,6 +172,37 @@ mod tests {
             let saved = Saved { services: vec![Arc::new(service.clone())], ..Saved::default() };
             let read: Saved = serde_json::from_value(serde_json::to_value(saved).unwrap()).unwrap();
             assert_eq!(*read.services[0], service);
+        }
+    }
+
+    #[test]
+    fn a_new_service_can_wait_but_not_a_restriction_of_a_saved_one() {
+        let service = |name: &str, spec: serde_json::Value| -> Arc<Service> {
+            serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+        };
+        let balancer = |name, field: &str, value: serde_json::Value| {
+            service(name, serde_json::json!({"type": "LoadBalancer", field: value}))
+        };
+        let open = balancer("web", "sessionAffinity", "None".into());
+        let edited = balancer("web", "sessionAffinity", "ClientIP".into());
+        let ranged = |name| balancer(name, "loadBalancerSourceRanges", ["192.0.2.0/24"].into());
+        let with_vip = |name| balancer(name, "loadBalancerIP", "192.0.2.7".into());
+        let inside = service("db", serde_json::json!({"type": "ClusterIP"}));
+        for (after, is_urgent, what) in [
+            (vec![ranged("a"), inside.clone(), open.clone(), with_vip("z")], false, "new Services"),
+            (vec![inside.clone(), edited], false, "another edit"),
+            (vec![open.clone()], false, "the deletion of a cluster IP"),
+            (vec![inside.clone(), ranged("web")], true, "source ranges"),
+            (vec![inside.clone(), with_vip("web")], true, "a request for an address"),
+            (
+                vec![inside.clone()],
+                true,
+                "the deletion of a LoadBalancer, which may return with restrictions",
+            ),
+        ] {
+            let mut saved = Saved { services: vec![inside.clone(), open.clone()], ..Saved::default() };
+            saved.replace(Saved { services: after, ..Saved::default() });
+            assert_eq!(saved.urgent_changes, u64::from(is_urgent), "{what}");
         }
     }
 

@@ -128,7 +128,7 @@ impl Proxy {
             let (checkpoint, (to_save, saved)) = (self.checkpoint.clone(), watch::channel(Saved::default()));
             let save = async {
                 if let Some(checkpoint) = checkpoint {
-                    checkpoint.run(saved, Saved::restrictions, &shutdown).await;
+                    checkpoint.run(saved, |saved| saved.urgent_changes, &shutdown).await;
                 }
             };
             let (served, ()) =

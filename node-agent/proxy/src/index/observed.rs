@@ -76,6 +76,7 @@ impl Index {
             version: VERSION,
             node: topology.node.clone(),
             revision,
+            urgent_changes: 0,
             services: self.services.values().cloned().collect(),
             slices: self.slices.values().flatten().cloned().collect(),
             nodes: topology.nodes().clone(),

@@ -59,7 +59,8 @@ impl SavedState {
     /// Saves the inputs of the rules that are in the kernel, if they all come from a server.
     pub(super) fn save(&self, dataplane: &Dataplane) {
         if self.checkpoint.is_some() && !dataplane.index.is_restored() {
-            self.to_save.send_replace(dataplane.index.to_saved(dataplane.ruleset.revision()));
+            let next = dataplane.index.to_saved(dataplane.ruleset.revision());
+            self.to_save.send_modify(|saved| saved.replace(next));
             self.diagnostics.set([]);
         }
     }
