@@ -138,8 +138,9 @@ impl Vips {
         let (patches_tx, patches_rx) = mpsc::channel(PATCHES);
         let (questions_tx, questions_rx) = mpsc::channel(QUESTIONS);
         let (ours_tx, ours_rx) = watch::channel(detect::Ours::new());
+        let (pools_tx, pools_rx) = watch::channel(detect::Ours::new());
         let mut inputs =
-            vec![detect::run(kernel.prober()?, questions_rx, ours_rx, events_tx.clone()).boxed()];
+            vec![detect::run(kernel.prober()?, questions_rx, [ours_rx, pools_rx], events_tx.clone()).boxed()];
         inputs.push(
             forward(context.probes.router_states.subscribe(), Event::Routers, events_tx.clone()).boxed(),
         );
@@ -173,6 +174,7 @@ impl Vips {
                 patches: patches_tx,
                 questions: questions_tx,
                 ours: ours_tx,
+                pools: pools_tx,
                 routers: context.probes.routers.clone(),
                 rounds: context.probes.round_request.clone(),
                 mdns: mdns_tx,

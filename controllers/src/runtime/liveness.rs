@@ -76,14 +76,26 @@ impl LeaseFact {
         self.was_renewed && now.duration_since(self.heard) < self.timeouts.overdue()
     }
 
-    /// Whether the agent's reports differ; a mere renewal makes no difference.
+    /// Whether the agent's reports differ from the `other`, earlier ones. A mere renewal makes no difference.
     fn differs(&self, other: &Self) -> bool {
         (&self.unreachable, &self.absent, &self.unserved, self.passed)
             != (&other.unreachable, &other.absent, &other.unserved, other.passed)
-            || self.attachments != other.attachments
+            || self.attachments_with_results_of(other) != other.attachments
             || self.bgp_sessions != other.bgp_sessions
             || (&self.findings, &self.takeovers, &self.unreachable_peers)
                 != (&other.findings, &other.takeovers, &other.unreachable_peers)
+    }
+
+    /// An agent drops the result of a pool's probe when the controller no longer asks for it, which is no news.
+    fn attachments_with_results_of(&self, earlier: &Self) -> Option<AttachmentReports> {
+        let mut reports = self.attachments.clone()?;
+        for (network, old) in earlier.attachments.iter().flatten() {
+            if let Some(report) = reports.get_mut(network) {
+                report.in_use =
+                    old.in_use.iter().chain(&report.in_use).map(|(ip, is_used)| (*ip, *is_used)).collect();
+            }
+        }
+        Some(reports)
     }
 }
 
@@ -286,6 +298,18 @@ mod tests {
             "spec": {"renewTime": format!("{:.6}", Time::from_second(renewed).unwrap())},
         }))
         .unwrap()
+    }
+
+    #[test]
+    fn the_result_of_a_probe_is_news_but_its_end_is_not() {
+        let with = |results: &[(u8, bool)]| {
+            let mut report = litek8s_crds::attachment::AttachmentReport::undetected();
+            report.in_use.extend(results.iter().map(|&(host, is_used)| ([192, 0, 2, host].into(), is_used)));
+            LeaseFact { attachments: Some([("lan".to_owned(), report)].into()), ..lease("a", 1, &[]) }
+        };
+        let known = with(&[(7, false)]);
+        assert!(with(&[(7, true)]).differs(&known) && with(&[(8, false)]).differs(&known));
+        assert!(lease("a", 1, &[]).differs(&known) && !with(&[]).differs(&known));
     }
 
     /// A Lease that reports `a` as absent.

@@ -144,6 +144,11 @@ impl Contests {
         self.sent.insert(place, None);
     }
 
+    /// Whether the network was asked for any of these addresses.
+    pub(crate) fn has_asked(&self, addresses: &BTreeSet<IpAddr>) -> bool {
+        self.asked.keys().any(|(_, address)| addresses.contains(address))
+    }
+
     /// Records that queued questions were sent, and returns when the wait for their answers ends.
     pub(crate) fn sent(&mut self, addresses: &BTreeSet<IpAddr>, at: Instant) -> Instant {
         for (place, sent) in &mut self.sent {

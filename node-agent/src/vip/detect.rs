@@ -32,11 +32,11 @@ pub(crate) type Questions = BTreeMap<String, Vec<IpAddr>>;
 /// conflict.
 pub(crate) type Ours = BTreeMap<Place, BTreeSet<Mac>>;
 
-/// Asks and listens until the owner task ends.
+/// Asks and listens until the owner task ends. `watched` has the VIPs, and then the addresses of pools that are probed.
 pub(crate) async fn run(
     prober: Prober,
     mut asked: mpsc::Receiver<Questions>,
-    ours: watch::Receiver<Ours>,
+    watched: [watch::Receiver<Ours>; 2],
     events: mpsc::Sender<Event>,
 ) {
     let prober = Arc::new(prober);
@@ -56,7 +56,8 @@ pub(crate) async fn run(
             claim = prober.heard() => match claim {
                 Ok(claim) => {
                     let place = (claim.interface, claim.address);
-                    let counts = ours.borrow().get(&place).is_some_and(|others| !others.contains(&claim.mac));
+                    let is_harmless = |ours: &watch::Receiver<Ours>| Some(ours.borrow().get(&place)?.contains(&claim.mac));
+                    let counts = watched.iter().find_map(is_harmless) == Some(false);
                     let now = Instant::now();
                     told.retain(|_, at| now < *at + TELL);
                     if counts && !told.contains_key(&place) {

@@ -217,14 +217,11 @@ impl Index {
         self.leaving.iter()
     }
 
-    /// Returns whether the change concerns this node. Most do not: the status counts and lists the VIPs of all nodes.
+    /// Returns whether the change needs a pass. Most do not: they are about the status' counts, allocations and probes.
     pub(crate) fn network(&mut self, change: Change<VipNetwork>) -> bool {
-        let probes = |one: &VipNetwork| {
-            one.status.as_ref()?.probe.clone().filter(|probe| probe.node_name == self.node)
-        };
         let is_same = matches!(&change, Change::Apply(new) if {
             let old = self.observed_networks.as_ref().and_then(|all| all.get(&new.name_any()));
-            old.is_some_and(|old| (&old.spec, old.detected(), probes(old)) == (&new.spec, new.detected(), probes(new)))
+            old.is_some_and(|old| (&old.spec, old.detected()) == (&new.spec, new.detected()))
         });
         keep(&mut self.observed_networks, change);
         let all = self.observed_networks.iter().flatten();

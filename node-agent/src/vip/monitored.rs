@@ -52,8 +52,11 @@ impl MonitoredNodes {
         apply(&mut self.nodes, change, |node| (node.name.clone(), node));
     }
 
-    pub(crate) fn apply_network(&mut self, change: Change<VipNetwork>) {
+    /// Returns whether the targets may have changed. They have not if only the status counts other VIPs.
+    pub(crate) fn apply_network(&mut self, change: Change<VipNetwork>) -> bool {
+        let before = self.networks.clone();
         apply(&mut self.networks, change, |network| (network.name_any(), network.completed()));
+        self.networks != before
     }
 
     pub(crate) fn apply_address(&mut self, change: Change<Arc<VipAddress>>) {

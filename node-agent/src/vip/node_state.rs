@@ -172,9 +172,9 @@ impl NodeState {
         self.last_present.retain(|_, at| now < *at + SILENT);
         facts.lately = self.last_present.keys().copied().collect();
         self.refusals.add_to(&mut facts);
-        let mut conflict_probes =
+        let conflict_probes =
             self.conflicts.judge(&mut facts, observed, &self.index, &self.announcements, now);
-        self.pool_probes.update(&self.index, observed, &mut conflict_probes, now);
+        self.pool_probes.links.clone_from(&observed.interfaces);
         Selection { facts, conflict_probes, round }
     }
 
@@ -262,7 +262,6 @@ impl NodeState {
             self.lingering.deadline(),
             self.election.deadline(),
             self.conflicts.contests.next(started),
-            self.pool_probes.deadline(started),
             self.handovers.deadline(),
             self.reports.deadline(started),
             left.map(|(_, at)| *at + SILENT).min(),

@@ -3,6 +3,7 @@
 
 mod advertise;
 mod pass;
+mod probes;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,8 +77,9 @@ pub(crate) struct Tasks {
     pub(crate) patches: mpsc::Sender<StatusPatch>,
     /// The addresses to probe for conflicts.
     pub(crate) questions: mpsc::Sender<Questions>,
-    /// The addresses for which claims of other hosts are reported.
+    /// The VIPs and the addresses of pools for which claims of other hosts are reported.
     pub(crate) ours: watch::Sender<Ours>,
+    pub(crate) pools: watch::Sender<Ours>,
     /// The routers to probe.
     pub(crate) routers: watch::Sender<Routers>,
     /// Requests the next round of the election's probes.
@@ -123,6 +125,7 @@ impl Owner {
         tunnels.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut due, mut failures) = (None, 0);
         loop {
+            let pools_due = self.probe_pools();
             // Each branch says how soon it needs a pass, if it needs one.
             let delay = tokio::select! {
                 biased;
@@ -137,11 +140,13 @@ impl Owner {
                     due = self.timed_pass(&mut failures).await;
                     None
                 }
+                () = tokio::time::sleep_until(pools_due.unwrap_or_else(Instant::now)), if pools_due.is_some() => None,
                 () = self.bgp.changed() => Some(SETTLE_MOVES),
                 Some(event) = events.recv() => Some(self.receive(event)),
                 Some(notice) = self.tasks.handover.notices.recv() => self.receive_notice(&notice).then_some(SETTLE_MOVES),
                 notice = monitor.next() => match notice {
                     Some(Notice::ForeignRoute) if !self.depends_on_routes() => None,
+                    Some(Notice::PodRoute) if self.dataplane.next_hops.is_empty() => None,
                     Some(notice) => Some(self.settle_kernel(notice)),
                     None => self.reopen(&mut monitor).await,
                 },

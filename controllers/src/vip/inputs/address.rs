@@ -112,3 +112,53 @@ pub(super) fn is_released(address: &VipAddress) -> bool {
     let address = Address::read(address, "");
     address.deleting && address.released && address.held()
 }
+
+/// Whether a change of a VipAddress is one that the controller makes for a new VIP, and that no further write waits for:
+/// its creation, after which its node reports, or its first successors. Egress pods and BGP routes do wait.
+pub(super) fn is_routine(old: Option<&VipAddress>, new: &VipAddress) -> bool {
+    let is_on_link =
+        cidr::network(&new.spec.virtual_cidr).is_some_and(|net| net.prefix_len() < net.max_prefix_len());
+    if new.spec.egress_enabled || !is_on_link {
+        return false;
+    }
+    let Some(old) = old else { return new.status.is_none() && !is_deleting(new) };
+    let named = Address { successors: new.successors().to_vec(), ..Address::read(old, "") };
+    old.successors().is_empty()
+        && !new.successors().is_empty()
+        && (old.labels(), old.annotations()) == (new.labels(), new.annotations())
+        && named == Address::read(new, "")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::vip::fixture;
+
+    #[test]
+    fn only_the_creation_and_the_first_successors_of_a_plain_vip_can_wait() {
+        let with = |status: Value| VipAddress {
+            status: from_value(status).unwrap(),
+            ..VipAddress::new("web-1", fixture::address("web", 1, "203.0.113.10", "a").spec)
+        };
+        let status = |is_ready: &str, nodes: &[&str]| {
+            let ready = json!({
+                "type": "Ready", "status": is_ready, "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z",
+            });
+            let successors =
+                Vec::from_iter(nodes.iter().map(|node| VipSuccessor::new(node, "eth1", 1, 20_001, 20_001)));
+            with(json!({"conditions": [ready], "successors": successors}))
+        };
+        let (mut new, ready) = (with(Value::Null), status("True", &[]));
+        assert!(is_routine(None, &new) && is_routine(Some(&ready), &status("True", &["b"])));
+        assert!(!is_routine(Some(&new), &ready), "the node's report");
+        assert!(!is_routine(Some(&ready), &status("False", &["b"])), "a failure beside the successors");
+        assert!(
+            !is_routine(Some(&status("True", &["b"])), &status("True", &["c"])),
+            "a move may wait for this"
+        );
+        new.spec.egress_enabled = true;
+        assert!(!is_routine(None, &new));
+    }
+}

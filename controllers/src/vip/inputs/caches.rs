@@ -100,6 +100,9 @@ impl Caches {
             addresses: watches.subscribe::<VipAddress>(Selector::all(), move |change| match change {
                 Change::Relisting => {}
                 Change::Applied { new, .. } if address::is_released(new) => for_addresses.fire_urgently(),
+                Change::Applied { old, new } if address::is_routine(*old, new) => {
+                    for_addresses.fire_unhurried()
+                }
                 Change::Applied { .. } | Change::Deleted(_) | Change::Listed => for_addresses.fire(),
             }),
             agents: AgentLeases::subscribe(watches, agents, move |change, is_news| {

@@ -118,6 +118,8 @@ impl NodeState {
                     return SETTLE_MOVES;
                 }
             }
+            // The result of a pool's probe takes no pass.
+            Event::Asked(addresses, _) if !self.conflicts.contests.has_asked(&addresses) => return FULL_PASS,
             Event::Asked(addresses, at) => {
                 return self.conflicts.contests.sent(&addresses, at).saturating_duration_since(now);
             }

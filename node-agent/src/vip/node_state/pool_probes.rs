@@ -1,11 +1,14 @@
 //! Checks for the controller whether other devices use addresses of a pool, before Services get them. Pure.
+//!
+//! Most new VIPs begin with such a probe. It changes nothing in the kernel, so it takes no pass.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use litek8s_crds::attachment::AttachmentReports;
-use litek8s_plan::Observed;
+use litek8s_plan::Interface;
 use tokio::time::Instant;
 
 use super::conflicts::ConflictProbes;
@@ -28,19 +31,17 @@ struct PoolProbe {
 
 /// The addresses that the controller wants this node to probe.
 #[derive(Debug, Default)]
-pub(crate) struct PoolProbes(BTreeMap<Place, PoolProbe>);
+pub(crate) struct PoolProbes {
+    probes: BTreeMap<Place, PoolProbe>,
+    /// The node's interfaces in the last pass.
+    pub(super) links: BTreeMap<String, Interface>,
+}
 
 impl PoolProbes {
-    /// Follows the controller's requests, and adds the probes that are due to `probes`.
-    pub(super) fn update(
-        &mut self,
-        index: &Index,
-        observed: &Observed,
-        probes: &mut ConflictProbes,
-        now: Instant,
-    ) {
-        let (mut before, interfaces) = (std::mem::take(&mut self.0), index.interfaces());
-        let links = &observed.interfaces;
+    /// Follows the controller's requests, and returns the probes that they need.
+    pub(crate) fn update(&mut self, index: &Index, now: Instant) -> ConflictProbes {
+        let (mut before, mut probes) = (std::mem::take(&mut self.probes), ConflictProbes::default());
+        let (interfaces, links) = (LazyCell::new(|| index.interfaces()), &self.links);
         for (network, address) in index.pool_probes() {
             let Some((name, link)) = interfaces.get(network).and_then(|name| links.get_key_value(*name))
             else {
@@ -57,31 +58,36 @@ impl PoolProbes {
             if probe.is_answered || now >= probe.sent + ANSWER_TIMEOUT {
                 probe.is_in_use = Some(probe.is_answered);
             }
-            probes
-                .watched
-                .entry(place)
-                .or_insert_with(|| links.values().filter_map(|link| link.mac).collect());
-            self.0.insert(place, probe);
+            probes.watched.insert(place, links.values().filter_map(|link| link.mac).collect());
+            self.probes.insert(place, probe);
         }
+        probes
     }
 
     /// Records that another host has answered for an address.
     pub(super) fn claimed(&mut self, place: Place) {
-        self.0.entry(place).and_modify(|probe| probe.is_answered = true);
+        self.probes.entry(place).and_modify(|probe| probe.is_answered = true);
     }
 
-    /// When the next probe ends or is repeated, after a pass that began at `started`.
-    pub(super) fn deadline(&self, started: Instant) -> Option<Instant> {
-        let times =
-            self.0.values().flat_map(|probe| [probe.sent + ANSWER_TIMEOUT, probe.sent + REPEAT_INTERVAL]);
-        times.filter(|time| *time > started).min()
+    /// When the next probe ends or is repeated, after an update at `now`.
+    pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
+        let times = self
+            .probes
+            .values()
+            .flat_map(|probe| [probe.sent + ANSWER_TIMEOUT, probe.sent + REPEAT_INTERVAL]);
+        times.filter(|time| *time > now).min()
     }
 
-    /// Adds the results to the reports for the Lease.
-    pub(crate) fn report(&self, reports: &mut AttachmentReports) {
-        for (&(_, address), probe) in &self.0 {
-            let result: Option<(IpAddr, bool)> = probe.is_in_use.map(|is_in_use| (address, is_in_use));
-            reports.entry(probe.network.clone()).and_modify(|report| report.in_use.extend(result));
+    /// Replaces the results in the reports for the Lease, and returns whether they have changed.
+    pub(crate) fn report(&self, reports: &mut AttachmentReports) -> bool {
+        let mut has_changed = false;
+        for (network, report) in reports {
+            let own = self.probes.iter().filter(|(_, probe)| probe.network == *network);
+            let results: BTreeMap<IpAddr, bool> =
+                own.filter_map(|((_, address), probe)| Some((*address, probe.is_in_use?))).collect();
+            has_changed |= results != report.in_use;
+            report.in_use = results;
         }
+        has_changed
     }
 }

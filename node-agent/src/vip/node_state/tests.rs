@@ -176,6 +176,13 @@ fn addresses_of_a_pool_are_probed_on_request_and_for_no_longer() {
         lan.node(1).state.pool_probes.report(&mut reports);
         Vec::from_iter(reports["home"].in_use.clone())
     };
+    let last_pass = lan.node(1).last_pass;
+    ask(&mut lan, &[free]);
+    assert_eq!(results_after(&mut lan, 500), [(free, false)]);
+    ask(&mut lan, &[]);
+    assert_eq!(results_after(&mut lan, 100), []);
+    assert_eq!(lan.node(1).last_pass, last_pass, "a free address takes no pass");
+
     lan.stranger = Some(VIP);
     ask(&mut lan, &[address(1), VIP, free]);
     assert_eq!(results_after(&mut lan, 300), [(address(1), true), (VIP, true)]);

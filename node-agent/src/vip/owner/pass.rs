@@ -56,12 +56,7 @@ impl Owner {
             .rounds
             .send_if_modified(|before| std::mem::replace(before, round).is_some() != before.is_some());
         send_if_changed(&self.tasks.ours, conflict_probes.watched);
-        if !conflict_probes.due.is_empty()
-            && let Err(error) = self.tasks.questions.try_send(conflict_probes.due)
-        {
-            tracing::warn!(%error, "failed to queue the probes that check whether another host uses a VIP; an address \
-                 conflict may go unnoticed for now");
-        }
+        self.ask(conflict_probes.due);
         if let Some(ways) =
             self.dataplane.next_hops.resolve(&self.dataplane.kernel, &mut facts, observed).await?
         {

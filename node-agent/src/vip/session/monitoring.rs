@@ -40,7 +40,10 @@ pub(super) async fn run(
                         }
                         index.apply_address(change);
                     }
-                    Some(News::Network(change)) => index.apply_network(*change),
+                    Some(News::Network(change)) => {
+                        is_outdated |= index.apply_network(*change);
+                        continue;
+                    }
                     Some(News::Node(change)) => index.apply_node(change),
                     None => return,
                 }

@@ -89,6 +89,7 @@ pub(super) struct Node {
     expiries: BTreeMap<AddressKey, Instant>,
     due: Option<Instant>,
     watched: Ours,
+    pools: Ours,
     /// The running round of the election, and its end.
     round: Option<(RoundRequest, Instant)>,
 }
@@ -130,7 +131,7 @@ impl Node {
         let left = self.kernel.addresses.keys().map(|key| (key.address.addr(), key.interface.clone()));
         self.state.inherit(left.collect(), false, now);
         (self.due, self.round, self.takeovers, self.last_pass) = (Some(now), None, None, None);
-        (self.watched, self.patches, self.is_stopped) = Default::default();
+        (self.watched, self.pools, self.patches, self.is_stopped) = Default::default();
     }
 
     /// Does what an agent does on SIGTERM.
@@ -146,7 +147,8 @@ impl Node {
 
     /// Another host says that it has an address.
     pub(super) fn hear(&mut self, claimed: IpAddr, mac: Mac, now: Instant) {
-        if self.watched.get(&(LINK, claimed)).is_some_and(|harmless| !harmless.contains(&mac)) {
+        let harmless = self.watched.get(&(LINK, claimed)).or(self.pools.get(&(LINK, claimed)));
+        if harmless.is_some_and(|harmless| !harmless.contains(&mac)) {
             self.receive(Event::Claimed((LINK, claimed), mac), now);
         }
     }
@@ -346,6 +348,10 @@ impl Lan {
                 let probes = self.nodes[index].pass(self.now, self.clock);
                 self.probe(index, &probes);
             }
+            let node = &mut self.nodes[index];
+            let probes = node.state.pool_probes.update(&node.state.index, self.now);
+            node.pools = probes.watched;
+            self.probe(index, &Vec::from_iter(probes.due.into_values().flatten()));
         }
     }
 
