@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use data_encoding::HEXLOWER;
 use litek8s_daemon::connections::{Limiter, Limits};
+use litek8s_protocol::backup::repository::{PASSWORD, REST_PASSWORD, REST_USERNAME};
 use litek8s_protocol::backup::{self, Failure, Reason};
-use litek8s_restic::Route;
+use litek8s_restic::{Restic, Route};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -206,6 +207,26 @@ async fn a_tunnel_leads_only_to_the_repositorys_server_and_names_its_refusal() {
         failure.message.starts_with("on nas: ") && failure.message.contains("Connection refused"),
         "{failure}"
     );
+}
+
+#[tokio::test]
+async fn restic_takes_a_tunnel_as_its_proxy() {
+    let root = tempfile::tempdir().unwrap();
+    shell(root.path(), "repo", "restic -q init").await;
+    let ticket = granted("n2", append(&root.path().join("repo"))).await.unwrap();
+    let rest_server = RemoteRepository::open(&ticket, None).await.unwrap();
+    let Route::Url(url) = rest_server.route() else { panic!("a folder has no URL") };
+    // The C library reads this as 127.0.0.1, and Go takes it for a name, for which it uses the proxy.
+    let location = format!("rest:http://127.1:{}", url.rsplit_once(':').unwrap().1);
+    let secret = [(PASSWORD, "test"), (REST_USERNAME, "me"), (REST_PASSWORD, &ticket.token)];
+    let repository = backup::Repository::new(&location, Some("nas"), secret).unwrap();
+
+    let (_, grant) = Grant::to_repository(&repository, "n2", true).unwrap();
+    let ticket = granted("n2", grant.purpose).await.unwrap();
+    let remote = RemoteRepository::open(&ticket, backup::Endpoint::of(&location)).await.unwrap();
+    assert!(matches!(remote.route(), Route::Proxy(_)));
+    let restic = Restic::through(&repository, &remote.route()).unwrap();
+    assert_eq!(tokio::task::spawn_blocking(move || restic.id()).await.unwrap().unwrap().len(), 64);
 }
 
 #[tokio::test]

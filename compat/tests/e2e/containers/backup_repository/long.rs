@@ -1,5 +1,8 @@
 //! Further faults, SFTP, REST and S3. Their servers run on the first node.
 
+#[path = "through_the_mesh.rs"]
+mod through_the_mesh;
+
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
@@ -138,28 +141,14 @@ async fn a_job_outlives_its_leader_and_is_repeated_after_its_agent() -> Result<(
 async fn an_sftp_server_is_away_and_then_has_another_key() -> Result<()> {
     let test = Test::up("bksftp", Layout::lan(2), &SECOND).await?;
     let address = test.address()?;
-    test.shell(
-        "mkdir -p /run/sshd; for key in host user; do ssh-keygen -qt ed25519 -N '' -f /run/disk/$key; done",
-    )?;
-    let trust = |key: &str| {
-        let known = format!("[{address}]:2222 {}", test.shell(&format!("cat /run/disk/{key}.pub"))?);
-        test.secret(json!({"SSH_PRIVATE_KEY": test.shell("cat /run/disk/user")?, "SSH_KNOWN_HOSTS": known}))
-    };
+    test.create_ssh_keys()?;
+    let trust = |key: &str| test.trust_ssh_key(&format!("[{address}]:2222"), key);
     trust("user")?;
     test.configure(
         &json!({"repository": format!("sftp://root@{address}:2222/{FOLDER}"), "keep": {"last": 1}}),
     )?;
     test.await_failure("Ready", "Unreachable")?;
-    // sshd is not installed, so the user of its privilege separation exists only in its own mounts.
-    test.shell("(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) >/run/disk/passwd")?;
-    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/sshd/usr");
-    let _sshd = test.serve(&format!(
-        "unshare -m sh -c 'mount --bind passwd /etc/passwd && exec env \"$@\"' sshd \
-         LD_LIBRARY_PATH={tools}/lib/$(uname -m)-linux-gnu \
-         {tools}/sbin/sshd -De -f /dev/null -h /run/disk/host -oListenAddress={address}:2222 -oPidFile=none -oStrictModes=no \
-         -oAuthorizedKeysFile=/run/disk/user.pub -oAuthenticationMethods=publickey -oLogLevel=ERROR \
-         -oForceCommand=internal-sftp '-oSubsystem=sftp internal-sftp'"
-    ))?;
+    let _sshd = test.serve_sftp(&address.to_string())?;
     test.await_failure("Ready", "AccessDenied")?;
     trust("host")?;
     test.check_two_runs()
@@ -268,6 +257,30 @@ async fn a_claim_is_backed_up_during_the_limited_upload_of_another() -> Result<(
 impl Test {
     fn address(&self) -> Result<std::net::IpAddr> {
         self.cluster.lab.topology().reached_at(&NODE).first().copied().context("the node has no address")
+    }
+
+    fn create_ssh_keys(&self) -> Result<()> {
+        self.shell("mkdir -p /run/sshd; for key in host user; do ssh-keygen -qt ed25519 -N '' -f /run/disk/$key; done").map(drop)
+    }
+
+    /// Expects that key, `host` or `user`, of the SFTP server `name`.
+    fn trust_ssh_key(&self, name: &str, key: &str) -> Result<()> {
+        let known = format!("{name} {}", self.shell(&format!("cat /run/disk/{key}.pub"))?);
+        self.secret(json!({"SSH_PRIVATE_KEY": self.shell("cat /run/disk/user")?, "SSH_KNOWN_HOSTS": known}))
+    }
+
+    /// Listens on port 2222.
+    fn serve_sftp(&self, address: &str) -> Result<Background> {
+    // sshd is not installed, so the user of its privilege separation exists only in its own mounts.
+    self.shell("(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) >/run/disk/passwd")?;
+    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/sshd/usr");
+    self.serve(&format!(
+        "unshare -m sh -c 'mount --bind passwd /etc/passwd && exec env \"$@\"' sshd \
+         LD_LIBRARY_PATH={tools}/lib/$(uname -m)-linux-gnu \
+         {tools}/sbin/sshd -De -f /dev/null -h /run/disk/host -oListenAddress={address}:2222 -oPidFile=none -oStrictModes=no \
+         -oAuthorizedKeysFile=/run/disk/user.pub -oAuthenticationMethods=publickey -oLogLevel=ERROR \
+         -oForceCommand=internal-sftp '-oSubsystem=sftp internal-sftp'"
+    ))
     }
 
     /// Starts a program on the first node.
