@@ -58,6 +58,7 @@ CHAPTERS = {
         ("Standby copies", "volumes/standbys.py", "standbys"),
         ("Backups", "volumes/volume_backups.py", "backups"),
         ("A second repository", "volumes/volume_copies.py", "copies"),
+        ("Backups through the mesh", "volumes/mesh_backups.py", "mesh-backups"),
         ("Restores", "volumes/volume_restores.py", "restores"),
     ],
     "Commands": [

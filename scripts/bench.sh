@@ -20,6 +20,7 @@ declare -A programs=(
     [fencing]=bench/outages/fencing.py
     [first-pod]=bench/pods/first_pod.py
     [install-agents]=bench/cluster/install_agents.py
+    [mesh-backups]=bench/volumes/mesh_backups.py
     [migrate-check]=bench/migrate/migrate_check.py
     [names]=bench/pods/names.py
     [notifications]=bench/endurance/notifications.py

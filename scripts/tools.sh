@@ -815,7 +815,7 @@ bench | upstream)
     reference_server
     reference_tunnel
     [ "$1" != upstream ] || npm_packages "an OpenID provider" compat/oidc oidc
-    [ "$1" != bench ] || { reference_keepalived; registry; gobgp; traefik; notification_receivers; python3 scripts/images.py csi nginx postgres; }
+    [ "$1" != bench ] || { reference_keepalived; registry; gobgp; sftp_server; rest_server; traefik; notification_receivers; python3 scripts/images.py csi nginx postgres; }
     ;;
 esac
 say "the tools are in place"

@@ -271,10 +271,10 @@ impl Test {
 
     /// Listens on port 2222.
     fn serve_sftp(&self, address: &str) -> Result<Background> {
-    // sshd is not installed, so the user of its privilege separation exists only in its own mounts.
-    self.shell("(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) >/run/disk/passwd")?;
-    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/sshd/usr");
-    self.serve(&format!(
+        // sshd is not installed, so the user of its privilege separation exists only in its own mounts.
+        self.shell("(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) >/run/disk/passwd")?;
+        let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/sshd/usr");
+        self.serve(&format!(
         "unshare -m sh -c 'mount --bind passwd /etc/passwd && exec env \"$@\"' sshd \
          LD_LIBRARY_PATH={tools}/lib/$(uname -m)-linux-gnu \
          {tools}/sbin/sshd -De -f /dev/null -h /run/disk/host -oListenAddress={address}:2222 -oPidFile=none -oStrictModes=no \

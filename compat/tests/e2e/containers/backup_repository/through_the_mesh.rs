@@ -63,9 +63,13 @@ async fn a_rest_server_shows_its_certificate_to_the_vm() -> Result<()> {
     let _server = test.serve(&format!(
         "restic-rest-server --no-auth --path {FOLDER} --listen {NAS}:8000 --tls --tls-cert nas.crt --tls-key nas.key"
     ))?;
-    let trust = |name: &str| test.secret(json!({"CA_CERTIFICATE": test.shell(&format!("cat /run/disk/{name}.crt"))?}));
+    let trust = |name: &str| {
+        test.secret(json!({"CA_CERTIFICATE": test.shell(&format!("cat /run/disk/{name}.crt"))?}))
+    };
     trust("other")?;
-    test.configure(&json!({"repository": format!("rest:https://{NAS}:8000/"), "node": "node-1", "keep": {"last": 1}}))?;
+    test.configure(
+        &json!({"repository": format!("rest:https://{NAS}:8000/"), "node": "node-1", "keep": {"last": 1}}),
+    )?;
     expect_quote(&test.await_failure("Ready", "AccessDenied")?, "unknown authority")?;
     trust("nas")?;
     test.check_two_runs()
