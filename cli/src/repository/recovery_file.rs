@@ -97,16 +97,6 @@ impl RecoveryFile {
         &self.cluster
     }
 
-    /// The repository's location.
-    pub fn repository(&self) -> &str {
-        &self.repository
-    }
-
-    /// The node that has the repository, if that is a directory.
-    pub fn node(&self) -> Option<&str> {
-        self.node.as_deref()
-    }
-
     /// The first repository, and then the second.
     pub fn places(&self) -> Vec<RecoveryPlace> {
         [self.first()].into_iter().chain(self.copy.clone()).collect()
