@@ -85,7 +85,10 @@ pub(crate) fn repository(view: &View, place: &Place) -> Result<Repository, Cause
         let create = format!("kubectl -n {SECRET_NAMESPACE} create secret generic {name}");
         let keys =
             format!("--from-file={PASSWORD_KEY}=FILE --from-file={SNAPSHOT_PASSPHRASE_KEY}=OTHER_FILE");
-        let message = format!("the Secret does not exist: create it with `{create} {keys}`");
+        let message = format!(
+            "the Secret does not exist: run `litek8s backup init`, with --copy for a second repository, or create it \
+             with `{create} {keys}`"
+        );
         Cause::new("SecretMissing", message)
     })?;
     Repository::new(&place.repository, place.node.as_deref(), &data).map_err(|failure| {

@@ -52,6 +52,7 @@ impl Pass<'_> {
         let obstacle = self.settings.as_ref().err().cloned();
         if let Some(cause) = obstacle.or_else(|| self.server_obstacle()).or_else(|| self.node_obstacle(&node))
         {
+            self.status.change.pending = false;
             return self.set_failure(&Part::Change, cause, None);
         }
         let is_requested = self.annotation(ANNOTATION_REQUEST).is_some_and(|it| *it != self.status.request);
