@@ -3,6 +3,7 @@
 //! the `NodeRestriction` plugin.
 
 pub(super) mod graph;
+mod images;
 mod policies;
 
 use litek8s_daemon::streams;

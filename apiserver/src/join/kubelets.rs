@@ -1,5 +1,5 @@
-//! What an agent needs of a server for the kubelet's port: a serving certificate, and whether a client's certificate
-//! has been withdrawn.
+//! What an agent needs of a server for the kubelet's port: a serving certificate, whether a client's certificate
+//! has been withdrawn, and whether another node needs an image.
 //!
 //! A node declares its own addresses, and one CA signs for nodes and servers. So a node's certificate has no DNS name,
 //! and no address at which clients expect the API.
@@ -31,8 +31,15 @@ const LIFE: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 /// The most addresses in a certificate.
 const MAX_ADDRESSES: usize = 8;
 
-/// Answers `POST /v1-litek8s/kubelets/NODE/certificate`, whose body is a certificate request in PEM, and
-/// `…/client-review`, whose body is a certificate in DER.
+/// Asks whether `node` needs `image`. The answer is `true` or `false`.
+#[derive(Deserialize)]
+struct ImageReview {
+    node: String,
+    image: String,
+}
+
+/// Answers `POST /v1-litek8s/kubelets/NODE/certificate`, whose body is a certificate request in PEM,
+/// `…/client-review`, whose body is a certificate in DER, and `…/image-review`, whose body is an [`ImageReview`].
 pub(crate) async fn serve(api: &Api, ctx: RequestContext, request: Request) -> Response {
     if request.method() != http::Method::POST {
         return method_not_allowed();
@@ -59,6 +66,11 @@ async fn answer(api: &Api, ctx: &RequestContext, request: Request) -> Result<Val
     match operation {
         "certificate" => sign(api, &view, node, &String::from_utf8_lossy(&body)),
         "client-review" => Ok(review(api, &view, &body).unwrap_or_default()),
+        "image-review" => {
+            let ImageReview { node, image } =
+                serde_json::from_slice(&body).map_err(|error| Status::bad_request(error.to_string()))?;
+            Ok(api.authorizer.needs_image(&view, &node, &image).into())
+        }
         _ => Err(Status::unknown_resource()),
     }
 }

@@ -68,6 +68,40 @@ async fn only_a_node_itself_sends_its_heartbeat() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_needs_the_images_of_its_pods_and_standbys_and_cannot_claim_others() {
+    let server = Running::start().await;
+    let (admin, n1) = (server.admin(true).await, node(&server, "n1").await);
+    let mut other = pod("other", "source");
+    other["spec"]["containers"][0]["image"] = json!("without-standby");
+    let mirror = json!({
+        "metadata": {"name": "mirror", "annotations": {"kubernetes.io/config.mirror": "1"}},
+        "spec": {"nodeName": "claimant", "containers": [{"name": "c", "image": "i"}]},
+    });
+    for pod in [pod("a", "source"), other, mirror] {
+        create(&admin, PODS, &pod).await;
+    }
+    for (name, target) in [("source", "target"), ("target", "target"), ("claimant", "claimant")] {
+        let standby = json!({"source": "source", "target": target, "volumes": [{"claim": "default/a"}]});
+        let annotations = json!({"standby.local-path.litek8s.dev/g": standby.to_string()});
+        create(&admin, "/api/v1/nodes", &json!({"metadata": {"name": name, "annotations": annotations}}))
+            .await;
+    }
+    for (node, image, is_needed) in [
+        ("source", "i", true),
+        ("source", "data", false),
+        ("target", "i", true),
+        ("target", "without-standby", false),
+        ("claimant", "i", false),
+        ("", "i", false),
+    ] {
+        let answer =
+            n1.post("/v1-litek8s/kubelets/n1/image-review", &json!({"node": node, "image": image})).await;
+        assert_eq!(answer.json(), json!(is_needed), "{node} {image}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_reads_its_own_pods_and_what_they_need() {
     let server = Running::start().await;
     let (admin, n1) = (server.admin(true).await, node(&server, "n1").await);

@@ -130,20 +130,20 @@ pub(crate) fn first_reference(pod: &Value) -> Option<&'static str> {
     references.into_iter().find(|(_, refers)| *refers).map(|(resource, _)| resource)
 }
 
-fn mentions(object: &Object, name: &str) -> bool {
+pub(super) fn mentions(object: &Object, name: &str) -> bool {
     memmem::find(&object.json, name.as_bytes()).is_some()
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
 /// The string at a JSON pointer.
-fn at<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
+pub(super) fn at<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
     value.pointer(pointer)?.as_str()
 }
 
-fn containers(spec: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn containers(spec: &Value) -> impl Iterator<Item = &Value> {
     ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(|field| list(&spec[field]))
 }
 
@@ -188,7 +188,7 @@ fn projected<'a>(volume: &'a Value, source: &'static str) -> impl Iterator<Item 
     list(&volume["projected"]["sources"]).filter_map(move |one| one[source]["name"].as_str())
 }
 
-fn claims(pod: &Value) -> impl Iterator<Item = String> {
+pub(super) fn claims(pod: &Value) -> impl Iterator<Item = String> {
     list(&pod["spec"]["volumes"]).filter_map(move |volume| claim_name(pod, volume))
 }
 
