@@ -9,7 +9,7 @@ use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Result, StoreError, excerpt, verify_bytes};
-use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, parse_json, select};
+use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifests, parse_json, select};
 use crate::platform::Platform;
 use crate::store::{LayerId, Origin};
 use crate::stream::Section;
@@ -43,8 +43,8 @@ pub struct Imported {
 /// An image in an archive.
 struct Source {
     names: Vec<Reference>,
-    /// The digest that a registry would have for it.
-    manifest: Option<Digest>,
+    /// What a registry would have for it.
+    manifests: Option<Manifests>,
     configuration: Configuration,
     layers: Vec<Section>,
 }
@@ -93,9 +93,9 @@ impl Store {
         let total_layers = sources.iter().map(|source| source.layers.len()).sum();
         let mut done = Progress { total_layers, ..Progress::default() };
         let mut imported = Vec::new();
-        for Source { names, manifest, configuration, layers: blobs } in sources {
-            if let Some(name) = names.iter().find(|name| name.digest().is_some_and(|it| Some(it) != manifest))
-            {
+        for Source { names, manifests, configuration, layers: blobs } in sources {
+            let digest = manifests.as_ref().map(|manifests| manifests.digest);
+            if let Some(name) = names.iter().find(|name| name.digest().is_some_and(|it| Some(it) != digest)) {
                 return Err(StoreError::Invalid(format!(
                     "the archive has no manifest with the digest of {name}"
                 )));
@@ -112,7 +112,7 @@ impl Store {
             }
             let image = self.add_record(configuration, &layers)?;
             for name in names {
-                let image = self.add_name(image.clone(), &name, manifest, Origin::Import)?;
+                let image = self.add_name(image.clone(), &name, manifests.clone(), Origin::IMPORT)?;
                 imported.push(Imported { name, id: image.id, size: image.size });
             }
         }
@@ -154,7 +154,7 @@ fn docker_sources(archive: &Archive) -> Result<Vec<Source>> {
         }
         Ok(Source {
             names: item.repo_tags.iter().flatten().map(|name| parse_name(name)).collect::<Result<_>>()?,
-            manifest: None,
+            manifests: None,
             configuration: Configuration::parse(&bytes, item.layers.len(), false)?,
             layers: item.layers.iter().map(|path| archive.section(path)).collect::<Result<_>>()?,
         })
@@ -195,15 +195,18 @@ fn oci_source(archive: &Archive, name: Option<&str>, entries: &[Descriptor]) -> 
         verify_bytes(&bytes, descriptor.digest).map(|()| bytes)
     };
     let mut entry = select(entries, &host)?.clone();
-    let top = entry.digest;
+    let (top, mut documents) = (entry.digest, Vec::new());
     for _ in 0..=MAX_NESTING {
-        match Document::parse(&read(&entry)?)? {
+        let bytes = read(&entry)?;
+        let document = Document::parse(&bytes)?;
+        documents.push(bytes);
+        match document {
             Document::Index(index) => entry = select(&index, &host)?.clone(),
             Document::Manifest(manifest) => {
                 let (config, is_selected) = (read(&manifest.config)?, entry.platform.is_some());
                 return Ok(Source {
                     names: name.map(parse_name).transpose()?.into_iter().collect(),
-                    manifest: Some(top),
+                    manifests: Some(Manifests::new(top, documents)),
                     configuration: manifest.configuration(&config, is_selected)?,
                     layers: manifest
                         .layers

@@ -40,4 +40,4 @@ pub use import::{ImportOptions, Imported};
 pub use pull::{BlobReader, BlobStage, FailedOffer, Neighbours, Offer, PullError, RegistryOptions};
 pub use quota::{Limits, Progress};
 pub use reference::{Reference, ReferenceError};
-pub use store::{Blob, Collected, Contents, GcPolicy, ImageSummary, Removal, Store};
+pub use store::{Blob, Collected, Contents, Description, GcPolicy, ImageSummary, Lookup, Removal, Store};

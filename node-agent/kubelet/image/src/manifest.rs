@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
-use crate::error::{Result, StoreError, excerpt};
+use crate::error::{Result, StoreError, excerpt, verify_bytes};
 use crate::platform::Platform;
 use crate::{Blob, Digest, ImageConfig};
 
@@ -14,6 +14,8 @@ use crate::{Blob, Digest, ImageConfig};
 pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
 /// The most indexes above a manifest.
 pub(crate) const MAX_NESTING: usize = 4;
+/// The most bytes of an image's indexes and manifest that a node keeps for its neighbours.
+const MAX_KEPT: usize = 256 << 10;
 /// As many as fit in the options of an overlay mount. Docker builds at most 127.
 const MAX_LAYERS: usize = 160;
 
@@ -105,6 +107,54 @@ impl Document {
             // A document that is both would be two images with one digest (CVE-2021-41190).
             _ => Err(StoreError::invalid("invalid manifest: it must have either `manifests` or `config`")),
         }
+    }
+}
+
+/// The digest by which a registry knows an image, and the documents that prove it to another node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Manifests {
+    pub(crate) digest: Digest,
+    /// The indexes, and then the manifest for this machine. It is empty if they were not read, or are unusually large.
+    documents: Vec<String>,
+}
+
+impl Manifests {
+    pub(crate) fn new(digest: Digest, documents: Vec<Vec<u8>>) -> Self {
+        let is_small = documents.iter().map(Vec::len).sum::<usize>() <= MAX_KEPT;
+        let texts: Option<Vec<_>> =
+            documents.into_iter().map(|bytes| String::from_utf8(bytes).ok()).collect();
+        Self { digest, documents: texts.filter(|_| is_small).unwrap_or_default() }
+    }
+
+    pub(crate) fn has_documents(&self) -> bool {
+        !self.documents.is_empty()
+    }
+
+    /// The blobs that the manifest names.
+    pub(crate) fn layers(&self) -> Vec<Digest> {
+        match self.documents.last().map(|text| Document::parse(text.as_bytes())) {
+            Some(Ok(Document::Manifest(manifest))) => {
+                manifest.layers.iter().map(|layer| layer.digest).collect()
+            }
+            Some(Ok(Document::Index(_)) | Err(_)) | None => Vec::new(),
+        }
+    }
+
+    /// Fails unless a pull of the digest on this machine would end at `configuration`.
+    pub(crate) fn verify(&self, configuration: &[u8]) -> Result<()> {
+        let mut expected = self.digest;
+        for (position, text) in self.documents.iter().enumerate() {
+            verify_bytes(text.as_bytes(), expected).map_err(|error| error.within("manifest"))?;
+            match Document::parse(text.as_bytes())? {
+                Document::Index(index) => expected = select(&index, &Platform::host())?.digest,
+                Document::Manifest(manifest) if position + 1 == self.documents.len() => {
+                    let verified = verify_bytes(configuration, manifest.config.digest);
+                    return verified.map_err(|error| error.within("image configuration"));
+                }
+                Document::Manifest(_) => break,
+            }
+        }
+        Err(StoreError::invalid("the image's documents do not end with its manifest"))
     }
 }
 

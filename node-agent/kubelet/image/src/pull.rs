@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::StoreError;
-use crate::manifest::{Configuration, Descriptor};
+use crate::manifest::{Configuration, Descriptor, Manifests};
 use crate::store::Origin;
 use crate::{Contents, Credential, Digest, Image, Progress, Reference, Store};
 use download::Sources;
@@ -63,6 +63,9 @@ pub enum PullError {
     /// No endpoint delivered the image: one message for each attempt.
     #[error("{}", .0.join("; "))]
     Endpoints(Vec<String>),
+    /// The same, but no endpoint has said anything about the image: each was unreachable, overloaded or out of order.
+    #[error("{}", .0.join("; "))]
+    Unavailable(Vec<String>),
     /// The node cannot store the image.
     #[error(transparent)]
     Store(StoreError),
@@ -126,7 +129,7 @@ impl Store {
         if endpoints.is_empty() {
             return Err(PullError::Config(failures.join("; ")));
         }
-        let count = endpoints.len();
+        let (count, mut has_answered) = (endpoints.len(), false);
         for (position, endpoint) in endpoints.into_iter().enumerate() {
             let transport = match Transport::new(&endpoint, options).await {
                 Ok(transport) => transport,
@@ -156,6 +159,7 @@ impl Store {
                     }
                 }
                 let is_refused = matches!(failure, Failure::Refused(_));
+                has_answered |= is_refused || matches!(failure, Failure::Store(_));
                 let with = credential.filter(|_| is_refused).map(|it| format!(" with {}", it.source));
                 failures.push(format!("{endpoint}{}: {failure}", with.unwrap_or_default()));
                 if !is_refused {
@@ -163,7 +167,7 @@ impl Store {
                 }
             }
         }
-        Err(PullError::Endpoints(failures))
+        Err(if has_answered { PullError::Endpoints(failures) } else { PullError::Unavailable(failures) })
     }
 
     /// Gets an image from other nodes alone, as one of them has described it. The image gets no name.
@@ -204,20 +208,23 @@ impl Store {
     ) -> Result<Image, Failure> {
         // Held until the image has its name, so that a pull that starts meanwhile finds the one or the other.
         let resolved;
-        let (digest, image) = match self.unchanged(session, reference).await? {
-            Some(found) => found,
+        let (manifests, image) = match self.unchanged(session, reference).await? {
+            Some((digest, image)) => (Manifests::new(digest, Vec::new()), image),
             None => {
                 resolved = self.resolver.resolve(session, reference, credential).await?;
                 let configuration = resolved.configuration.clone();
                 let sources =
                     Sources { neighbours: options.neighbours.clone(), registry: Some(Arc::clone(session)) };
-                (resolved.digest, self.assemble(&sources, &resolved.layers, configuration, progress).await?)
+                (
+                    resolved.manifests.clone(),
+                    self.assemble(&sources, &resolved.layers, configuration, progress).await?,
+                )
             }
         };
         let (reference, credential) =
             (reference.clone(), credential.filter(|_| session.has_logged_in()).cloned());
         let name = move |store: &Self| {
-            store.add_name(image, &reference, Some(digest), Origin::Pull(credential.as_ref()))
+            store.add_name(image, &reference, Some(manifests), Origin::pull(credential.as_ref()))
         };
         Ok(self.blocking(name).await?)
     }
@@ -249,7 +256,7 @@ impl Store {
     }
 
     /// Runs disk work on a thread that may block.
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {

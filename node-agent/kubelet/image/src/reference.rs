@@ -42,6 +42,11 @@ impl Reference {
         &self.repository
     }
 
+    /// Whether both name an image of the same repository at the same registry.
+    pub fn is_in_repository_of(&self, other: &Self) -> bool {
+        (&self.registry, &self.repository) == (&other.registry, &other.repository)
+    }
+
     /// The digest, if the reference has one.
     pub fn digest(&self) -> Option<Digest> {
         if let Version::Digest(digest) = self.version { Some(digest) } else { None }

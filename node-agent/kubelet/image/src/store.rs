@@ -16,6 +16,7 @@
 
 mod blobs;
 mod collect;
+mod describe;
 mod durability;
 mod layers;
 mod lock;
@@ -33,6 +34,7 @@ use crate::{Credential, Digest, Image, Limits, Reference};
 pub(crate) use blobs::BlobFile;
 pub use blobs::{Blob, Contents};
 pub use collect::{Collected, GcPolicy};
+pub use describe::{Description, Lookup};
 pub(crate) use layers::{Layer, LayerId};
 pub(crate) use lock::ImageLease;
 use lock::Lock;

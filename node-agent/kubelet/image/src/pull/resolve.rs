@@ -11,14 +11,13 @@ use tokio::sync::watch;
 use super::Failure;
 use super::session::Session;
 use crate::error::{StoreError, verify_bytes};
-use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest, select};
+use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest, Manifests, select};
 use crate::platform::Platform;
 use crate::{Credential, Digest, Reference};
 
 /// An image but for the content of its layers.
 pub(super) struct Resolved {
-    /// Of the index, if there is one.
-    pub(super) digest: Digest,
+    pub(super) manifests: Manifests,
     pub(super) layers: Vec<Descriptor>,
     pub(super) configuration: Configuration,
 }
@@ -48,15 +47,15 @@ impl Resolver {
             let _ = first.changed().await;
             let shared = first.borrow().upgrade();
             if let Some(resolved) = shared
-                && current_digest(session, reference).await? == Some(resolved.digest)
+                && current_digest(session, reference).await? == Some(resolved.manifests.digest)
             {
                 return Ok(resolved);
             }
         }
-        let (digest, manifest, is_selected) = fetch_manifest(session, reference).await?;
+        let (manifests, manifest, is_selected) = fetch_manifest(session, reference).await?;
         let bytes = session.config(&manifest.config).await?;
         let configuration = manifest.configuration(&bytes, is_selected)?;
-        let resolved = Arc::new(Resolved { digest, layers: manifest.layers, configuration });
+        let resolved = Arc::new(Resolved { manifests, layers: manifest.layers, configuration });
         sender.send_replace(Arc::downgrade(&resolved));
         Ok(resolved)
     }
@@ -84,18 +83,22 @@ pub(super) async fn current_digest(
     }
 }
 
-/// Returns the digest that `reference` stands for, the manifest for this machine, and whether an index named its platform.
+/// Returns the documents that `reference` stands for, the manifest for this machine, and whether an index named its platform.
 async fn fetch_manifest(
     session: &Session,
     reference: &Reference,
-) -> Result<(Digest, Manifest, bool), Failure> {
+) -> Result<(Manifests, Manifest, bool), Failure> {
     let mut bytes = session.manifest(&reference.version()).await?;
     let top = reference.digest().unwrap_or_else(|| Digest::of(&bytes));
-    let (mut expected, mut is_selected) = (top, false);
+    let (mut expected, mut is_selected, mut documents) = (top, false, Vec::new());
     for _ in 0..=MAX_NESTING {
         verify_bytes(&bytes, expected).map_err(|error| error.within("manifest"))?;
-        match Document::parse(&bytes)? {
-            Document::Manifest(manifest) => return Ok((top, *manifest, is_selected)),
+        let document = Document::parse(&bytes)?;
+        documents.push(bytes);
+        match document {
+            Document::Manifest(manifest) => {
+                return Ok((Manifests::new(top, documents), *manifest, is_selected));
+            }
             Document::Index(index) => {
                 let entry = select(&index, &Platform::host())?;
                 (expected, is_selected) = (entry.digest, entry.platform.is_some());

@@ -262,7 +262,7 @@ async fn refusal(action: &str, response: Response) -> Failure {
         403 => Failure::Refused(format!(
             "{message}: check the image's name, the rights of its pull secret and the registry's policies"
         )),
-        404 | 405 => Failure::Refused(message),
+        402 | 404 | 405 | 410 | 451 => Failure::Refused(message),
         _ => Failure::Protocol(message),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use super::durability::write_unsynced;
 use super::lock::Lock;
 use super::{CONFIGS, Layer, NAMES, RECORDS, Store, entries};
 use crate::error::{Result, StoreError};
-use crate::manifest::Configuration;
+use crate::manifest::{Configuration, Manifests};
 use crate::{Credential, Digest, Image, ImageConfig, Reference};
 
 /// The most fingerprints of one name. A credential that was pushed out is checked at the registry again.
@@ -44,14 +45,30 @@ pub(super) struct Name {
     pub(super) imported: bool,
     /// Of the credentials that were seen to have access. `None` if every pod has.
     pub(super) fingerprints: Option<Vec<Digest>>,
+    /// When a registry or an import gave the image this name, in seconds since 1970. 0.4.0 neither writes nor reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) named: Option<u64>,
+    /// Only a digest has them. 0.4.0 neither writes nor reads them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) manifests: Option<Manifests>,
 }
 
 /// How an image came by a name.
 #[derive(Clone, Copy)]
-pub(crate) enum Origin<'a> {
-    Import,
-    /// With a pod's credential; `None` if it took none, or the node's.
-    Pull(Option<&'a Credential>),
+pub(crate) struct Origin<'a> {
+    /// The pod's credential that it took. The node's own credential does not count.
+    pub(crate) credential: Option<&'a Credential>,
+    pub(crate) is_import: bool,
+    /// How long ago that was. It is zero unless another node has passed the name on.
+    pub(crate) age: Duration,
+}
+
+impl<'a> Origin<'a> {
+    pub(crate) const IMPORT: Self = Self { credential: None, is_import: true, age: Duration::ZERO };
+
+    pub(crate) fn pull(credential: Option<&'a Credential>) -> Self {
+        Self { credential, is_import: false, age: Duration::ZERO }
+    }
 }
 
 impl Name {
@@ -65,6 +82,8 @@ impl Name {
         // The pin belongs to the name: it outlasts a pull that finds a newer image.
         self.imported |= old.imported;
         if old.image == self.image {
+            self.named = old.named.or(self.named);
+            self.manifests = self.manifests.or_else(|| old.manifests.clone());
             self.fingerprints =
                 old.fingerprints.clone().zip(self.fingerprints).map(|(mut known, mut new)| {
                     new.retain(|fingerprint| !known.contains(fingerprint));
@@ -96,26 +115,26 @@ impl Store {
         self.lease_image(id, None)?.ok_or_else(|| StoreError::NotFound(id.to_string()))
     }
 
-    /// Points `reference` to `image`, and also the repository's name for `manifest`, if there is one.
+    /// Points `reference` to `image`, and also the repository's name for the digest of `manifests`, if there is one.
     pub(crate) fn add_name(
         &self,
         mut image: Image,
         reference: &Reference,
-        manifest: Option<Digest>,
+        manifests: Option<Manifests>,
         origin: Origin<'_>,
     ) -> Result<Image> {
         let id = image.id.parse().map_err(StoreError::invalid)?;
-        image.repo_digest = manifest.map(|digest| reference.with_digest(digest).to_string());
+        image.repo_digest = manifests.as_ref().map(|it| reference.with_digest(it.digest).to_string());
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let named = Some(now.saturating_sub(origin.age).as_secs());
         let store = self.lock()?;
         for name in image.repo_digest.iter().cloned().chain([reference.to_string()]) {
-            let fingerprints = match origin {
-                Origin::Import | Origin::Pull(None) => None,
-                Origin::Pull(Some(credential)) => Some(credential.fingerprints(&name)),
-            };
+            let fingerprints = origin.credential.map(|credential| credential.fingerprints(&name));
+            let is_digest = image.repo_digest.as_ref() == Some(&name);
+            let manifests = manifests.clone().filter(|it| is_digest && it.has_documents());
             let old = self.name(&name)?;
-            let imported = matches!(origin, Origin::Import);
-            let mut new =
-                Name { name, image: id, repo_digest: image.repo_digest.clone(), imported, fingerprints };
+            let (repo_digest, imported) = (image.repo_digest.clone(), origin.is_import);
+            let mut new = Name { name, image: id, repo_digest, imported, fingerprints, named, manifests };
             if let Some(old) = &old {
                 new = new.merge(old);
             }

@@ -8,6 +8,7 @@ mod node;
 mod registry;
 
 mod collect;
+mod copy;
 mod distribution;
 mod formats;
 mod fuzz;

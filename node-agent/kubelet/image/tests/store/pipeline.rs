@@ -36,7 +36,7 @@ impl Neighbours for Scripted {
 
 /// Another node's store.
 #[derive(Debug)]
-struct Neighbour(Store);
+pub(crate) struct Neighbour(pub(crate) Store);
 
 impl Neighbours for Neighbour {
     fn offer<'a>(&'a self, blob: Blob, offset: u64, _: &'a [FailedOffer]) -> BoxFuture<'a, Option<Offer>> {

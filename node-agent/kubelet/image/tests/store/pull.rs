@@ -272,7 +272,7 @@ async fn a_registry_that_stalls_is_given_up() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     node.use_mirrors(&[&format!("http://{}", silent.local_addr().unwrap()), &registry.url]);
 
-    let PullError::Endpoints(errors) = node.pull(APP).await.unwrap_err() else { panic!() };
+    let PullError::Unavailable(errors) = node.pull(APP).await.unwrap_err() else { panic!() };
     assert!(errors.len() == 2 && errors.iter().all(|error| error.contains("timed out")), "{errors:?}");
     assert_eq!(node.counts(), [0; 4]);
 }
