@@ -35,6 +35,7 @@ declare -A programs=(
     [restores]=bench/volumes/volume_restores.py
     [scrape]=bench/pods/scrape.py
     [services]=bench/pods/services.py
+    [shared-images]=bench/pods/shared_images.py
     [size]=bench/endurance/size.py
     [standbys]=bench/volumes/standbys.py
     [trusted-lan]=bench/pods/trusted_lan.py
