@@ -1,11 +1,14 @@
 //! Pods and their images: pull policies, pull secrets, mirrors, and `litek8s image` beside an agent and without one.
 
+#[path = "pod_images/site.rs"]
+mod site;
+
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use litek8s_compat::{Cluster, eventually, tool};
+use litek8s_compat::{Background, Cluster, eventually, tool};
 use litek8s_lab::{Member, Role, Runtime};
 use serde_json::{Value, json};
 
@@ -16,10 +19,21 @@ const REGISTRY: &str = "127.0.0.1:5000";
 const HTPASSWD: &str = "user:$2b$04$Mtr6DV2e8xIvs4OF1zj8f..EImOFSv60rn4RFlnUkRuxd9UPkD6i2\n";
 
 fn create_pod(cluster: &Cluster, name: &str, image: &str, policy: &str, secret: Option<&str>) -> Result<()> {
+    create_pod_on(cluster, &NODE, name, image, policy, secret)
+}
+
+fn create_pod_on(
+    cluster: &Cluster,
+    node: &Member,
+    name: &str,
+    image: &str,
+    policy: &str,
+    secret: Option<&str>,
+) -> Result<()> {
     let container =
         json!({"name": "main", "image": image, "imagePullPolicy": policy, "command": ["sleep", "600"]});
     let spec = json!({
-        "nodeName": NODE.to_string(),
+        "nodeName": node.to_string(),
         "containers": [container],
         "imagePullSecrets": secret.map(|name| [json!({"name": name})]),
         "terminationGracePeriodSeconds": 1,
@@ -90,17 +104,14 @@ fn stock_registry(dir: &Path, archive: &Path) -> Result<String> {
     Ok(digest.to_owned())
 }
 
-#[tokio::test]
-async fn a_private_image_is_pulled_from_a_mirror_and_only_for_pods_with_its_secret() -> Result<()> {
-    let cluster = Cluster::with_pods("pulls", 1, Runtime::Auto, &[]).await?;
-    let dir = tempfile::tempdir()?;
-    let digest = stock_registry(dir.path(), &tool("images/busybox.tar")?)?;
-    let (config, users) = (dir.path().join("registry.yaml"), dir.path().join("users"));
+/// Serves the storage in `dir` to the users in its file `users`.
+fn start_registry(cluster: &Cluster, member: &Member, address: &str, dir: &Path) -> Result<Background> {
+    let (config, users) = (dir.join("registry.yaml"), dir.join("users"));
     fs::write(&users, HTPASSWD)?;
     let settings = json!({
         "version": "0.1",
-        "storage": {"filesystem": {"rootdirectory": dir.path()}},
-        "http": {"addr": REGISTRY},
+        "storage": {"filesystem": {"rootdirectory": dir}},
+        "http": {"addr": address},
         "auth": {"htpasswd": {"realm": "test", "path": users}},
     });
     fs::write(&config, settings.to_string())?;
@@ -108,19 +119,42 @@ async fn a_private_image_is_pulled_from_a_mirror_and_only_for_pods_with_its_secr
         (tool("bin/docker-registry")?.display().to_string(), config.display().to_string());
     // It logs each request on its standard output, which nobody reads.
     let registry =
-        cluster.start(&NODE, &["sh", "-c", r#"exec "$0" serve "$1" >/dev/null"#, &program, &config])?;
-    eventually("the registry", || cluster.run(&NODE, &["bash", "-c", ": </dev/tcp/127.0.0.1/5000"]))?;
-    // The running agent gets a registries.yaml, in an /etc that only this node sees.
+        cluster.start(member, &["sh", "-c", r#"exec "$0" serve "$1" >/dev/null"#, &program, &config])?;
+    let connect = format!(": </dev/tcp/{}", address.replace(':', "/"));
+    eventually("the registry", || cluster.run(member, &["bash", "-c", &connect]))?;
+    Ok(registry)
+}
+
+/// Gives the running agent a registries.yaml, in an /etc that only its node sees. It makes `address` the mirror of `r.test`.
+fn use_mirror(cluster: &Cluster, node: &Member, address: &str) -> Result<()> {
+    let mirror = json!({"endpoint": [format!("http://{address}")]});
+    let registries = json!({"mirrors": {"r.test": mirror, address: mirror}});
     let configure = format!(
         "mkdir -p /run/etc/litek8s
-         echo 'mirrors: {{r.test: {{endpoint: [\"http://{REGISTRY}\"]}}, \"{REGISTRY}\": {{endpoint: [\"http://{REGISTRY}\"]}}}}' \
-             >/run/etc/litek8s/registries.yaml
+         echo '{registries}' >/run/etc/litek8s/registries.yaml
          mount -t overlay -o lowerdir=/run/etc:/etc overlay /etc"
     );
-    ensure!(cluster.lab.exec(&NODE, "sh").args(["-ec", &configure]).status()?.success());
-    let server = format!("--docker-server={REGISTRY}");
+    ensure!(cluster.lab.exec(node, "sh").args(["-ec", &configure]).status()?.success());
+    Ok(())
+}
+
+fn create_login(cluster: &Cluster, address: &str) -> Result<()> {
+    let server = format!("--docker-server={address}");
     let login = ["--docker-username=user", "--docker-password=secret"];
-    cluster.kubectl.ok(&["create", "secret", "docker-registry", "login", &server, login[0], login[1]])?;
+    cluster
+        .kubectl
+        .ok(&["create", "secret", "docker-registry", "login", &server, login[0], login[1]])
+        .map(drop)
+}
+
+#[tokio::test]
+async fn a_private_image_is_pulled_from_a_mirror_and_only_for_pods_with_its_secret() -> Result<()> {
+    let cluster = Cluster::with_pods("pulls", 1, Runtime::Auto, &[]).await?;
+    let dir = tempfile::tempdir()?;
+    let digest = stock_registry(dir.path(), &tool("images/busybox.tar")?)?;
+    let registry = start_registry(&cluster, &NODE, REGISTRY, dir.path())?;
+    use_mirror(&cluster, &NODE, REGISTRY)?;
+    create_login(&cluster, REGISTRY)?;
 
     create_pod(&cluster, "mirrored", "r.test/private:1", "IfNotPresent", Some("login"))?;
     let status = await_state(&cluster, "mirrored", &["Running"])?;

@@ -156,7 +156,9 @@ fn cannot_start(
     let not_started = format!("container {} could not be started", container.name);
     let cure = match reason {
         "CrashLoopBackOff" => return None,
-        "ErrImageNeverPull" => "import the image on the pod's node, or change imagePullPolicy".to_owned(),
+        "ErrImageNeverPull" => {
+            "import the image on a node of the pod's site, or change imagePullPolicy".to_owned()
+        }
         "InvalidImageName" => "correct the image's name".to_owned(),
         "ErrImagePull" | "ImagePullBackOff" => fix_for(&message.to_lowercase(), &PULL_FIXES)
             .unwrap_or("check the image's name and pull secret, and that the node can reach the registry")

@@ -1,30 +1,39 @@
-//! The kubelet's side of images: pull policies and events, `Node.status.images`, garbage collection, and imports from a
-//! folder. The store itself is `litek8s_image`.
+//! The kubelet's side of images: pull policies and events, `Node.status.images`, garbage collection, imports from a
+//! folder, and sharing with the site's other nodes. The store itself is `litek8s_image`.
 
 mod command;
 mod ensure;
 mod folder;
 mod inotify;
 mod progress;
+mod site;
+mod sources;
 mod volumes;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use http::{Response, Uri};
 use k8s_openapi::api::core::v1::{ContainerImage, ObjectReference, Pod, Secret};
 use kube::Resource;
 use litek8s_client::{Client, NodeStatusPart};
-use litek8s_image::{GcPolicy, Image, ImageSummary, Limits, RegistryOptions, Store, StoreError};
+use litek8s_daemon::connections::Slot;
+use litek8s_image::{Digest, GcPolicy, Image, ImageSummary, Limits, RegistryOptions, Store, StoreError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::peer::Key;
+use crate::streams::{Body, Refusal};
 pub use command::ImageCommand;
 pub use ensure::ImageError;
 use ensure::Request;
 use folder::ImportFolder;
 use inotify::FolderWatch;
+pub(crate) use site::is_about_images;
+use site::{Agents, Site};
 pub(crate) use volumes::note_volume_images;
 
 /// Where `registries.yaml` is looked for, in this order.
@@ -35,6 +44,9 @@ const SYNC_DELAY: Duration = Duration::from_secs(5);
 /// The kubelet's limits for `Node.status.images`.
 const MAX_STATUS_IMAGES: usize = 50;
 const MAX_STATUS_NAMES: usize = 5;
+
+/// The names of the imported images, each with the image's ID.
+type Imports = BTreeSet<(String, Digest)>;
 
 /// The agent's flags for images, named as in k3s.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -64,6 +76,7 @@ impl ImageArgs {
 #[derive(Clone, Debug)]
 pub struct Images {
     store: Store,
+    site: Arc<Site>,
     client: Client,
     args: Arc<ImageArgs>,
     gc_policy: GcPolicy,
@@ -71,11 +84,17 @@ pub struct Images {
 }
 
 impl Images {
-    /// Opens the store under the node's state directory.
-    pub fn open(state_dir: &Path, client: Client, args: &ImageArgs) -> Result<Self, StoreError> {
+    /// Opens the store under the node's state directory. The node shares images once it has its `key`.
+    pub(crate) fn open(
+        state_dir: &Path,
+        client: Client,
+        args: &ImageArgs,
+        key: Arc<OnceLock<Key>>,
+    ) -> Result<Self, StoreError> {
         let store = open_store(state_dir)?;
         Ok(Self {
             store,
+            site: Arc::new(Site::new(Arc::new(Agents { client: client.clone(), key }))),
             client,
             args: Arc::new(args.clone()),
             gc_policy: GcPolicy::default(),
@@ -99,22 +118,34 @@ impl Images {
         let record = |event_type, reason: &str, message: String| {
             self.client.recorder().record(object.clone(), event_type, reason, message);
         };
-        Request { image, pull_policy, secrets: &secrets, record: &record, show }
-            .run(&self.store, &self.args)
+        Request { image, pull_policy, secrets: &secrets, may_add: true, record: &record, show }
+            .run(self)
             .await
     }
 
     /// Gets an image for a pod that runs on another node. One that is present is not pulled again, and nothing is recorded.
+    /// Without `has_room`, the node gets no further image.
     pub(crate) async fn prefetch(
         &self,
         image: &str,
         pull_policy: Option<&str>,
         secrets: &[Arc<Secret>],
+        has_room: bool,
     ) -> Result<Image, ImageError> {
         let pull_policy = pull_policy.filter(|policy| *policy == "Never");
-        Request { image, pull_policy, secrets, record: &|_, _, _| (), show: &drop }
-            .run(&self.store, &self.args)
+        Request { image, pull_policy, secrets, may_add: has_room, record: &|_, _, _| (), show: &drop }
+            .run(self)
             .await
+    }
+
+    /// Answers a request of another node, which has shown `certificate`.
+    pub(crate) async fn serve(
+        &self,
+        uri: &Uri,
+        certificate: &[u8],
+        slot: &Slot,
+    ) -> Result<Response<Body>, Refusal> {
+        self.site.serve(&self.store, uri, (certificate, slot), &self.changed).await
     }
 
     pub(crate) fn with_gc_policy(self, gc_policy: GcPolicy) -> Self {
@@ -126,12 +157,14 @@ impl Images {
         self.store.by_id(id)
     }
 
-    /// Whether an image of that name is on the node.
-    pub fn is_present(&self, image: &str) -> bool {
-        image.parse().is_ok_and(|reference| self.store.get(&reference).is_some())
+    /// Whether an image of that name is on the node, or a neighbour has just imported one.
+    pub fn has_arrived(&self, image: &str) -> bool {
+        image
+            .parse()
+            .is_ok_and(|reference| self.site.is_announced(&reference) || self.store.get(&reference).is_some())
     }
 
-    /// Signals when an image may have got or lost a name, also by `litek8s image`, for as long as [`run`](Self::run) runs.
+    /// Signals when an image may have got or lost a name, also by `litek8s image` or on a neighbour, for as long as [`run`](Self::run) runs.
     pub fn changed(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
@@ -161,7 +194,8 @@ impl Images {
                 watch.next().await;
             }
         };
-        let report = self.on_change(|| self.report());
+        let imports = watch::Sender::new(None);
+        let report = futures::future::join(self.on_change(|| self.report(&imports)), self.announce(&imports));
         let import = self.on_change(|| folder.import_new(&shutdown));
         let sync = self.on_change(|| async {
             tokio::time::sleep(SYNC_DELAY).await;
@@ -190,9 +224,26 @@ impl Images {
         }
     }
 
-    async fn report(&self) {
+    /// Tells the neighbours of each name that an import gives, from the first list on.
+    async fn announce(&self, imports: &watch::Sender<Option<Imports>>) {
+        let (mut imports, mut known) = (imports.subscribe(), None::<Imports>);
+        imports.mark_changed();
+        while imports.changed().await.is_ok() {
+            let Some(current) = imports.borrow_and_update().clone() else { continue };
+            for (name, _) in current.difference(known.as_ref().unwrap_or(&current)) {
+                self.site.announce(name).await;
+            }
+            known = Some(current);
+        }
+    }
+
+    async fn report(&self, imports: &watch::Sender<Option<Imports>>) {
         match blocking(&self.store, Store::list).await {
             Ok(images) => {
+                let imported = images.iter().filter(|image| image.imported);
+                let names =
+                    imported.flat_map(|image| image.names.iter().map(|name| (name.clone(), image.id)));
+                imports.send_replace(Some(names.collect()));
                 let part =
                     NodeStatusPart { images: Some(status_images(images)), ..NodeStatusPart::default() };
                 self.client.node_status().set("images", part);

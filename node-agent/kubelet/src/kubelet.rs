@@ -234,9 +234,11 @@ impl Kubelet {
         let key =
             (self.config.options.save_secrets && config.has_oci_runtime()).then(|| self.config.key.state());
         let runtime = Runtime::open(config).await?;
-        let images = Images::open(&state_dir, client.clone(), &self.config.options.images)
-            .context("failed to open the image store")?
-            .with_gc_policy(limits.image_gc());
+        let standbys = Standbys::open(&state_dir);
+        let images =
+            Images::open(&state_dir, client.clone(), &self.config.options.images, standbys.key.clone())
+                .context("failed to open the image store")?
+                .with_gc_policy(limits.image_gc());
         let capacity = machine::capacity(&state_dir, self.config.options.max_pods, runtime.machine_limits())
             .context("failed to measure the machine")?;
         let context = PodContext {
@@ -281,7 +283,7 @@ impl Kubelet {
             stopped_sources: watch::Sender::default(),
             claim_fills: watch::Sender::default(),
             local_volumes: Store::new(&state_dir, self.config.options.default_local_storage_path.clone()),
-            standbys: Standbys::open(&state_dir),
+            standbys,
             state_dir,
             context,
         })

@@ -25,7 +25,6 @@ use crate::host::Host;
 use crate::log_files;
 use crate::peer::{self, Peers};
 use crate::pod::{name, namespace, uid};
-use crate::standby;
 use crate::stats::{self, FilesCache, Sample, Sampler, Scope, VolumeSample};
 use crate::streams::{Body, ByteStream, ContainerHandle, Document, PeerConnection, PodLookup, Refusal};
 use crate::table::PodView;
@@ -206,7 +205,7 @@ impl PodLookup for Lookup {
         Box::pin(async move {
             let host = self.host().map_err(|refusal| std::io::Error::other(refusal.message))?.clone();
             if peer::is_mutual(&connection.handshake.client_hello()) {
-                return standby::serve(&host, connection).await.map_err(std::io::Error::other);
+                return peers::serve_mutual(&host, connection).await.map_err(std::io::Error::other);
             }
             self.peers.serve(connection.handshake, connection.slot, host).await.map_err(std::io::Error::other)
         })

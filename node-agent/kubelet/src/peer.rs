@@ -1,4 +1,4 @@
-//! The path from one node's agent to another's, for moves and backups ([`litek8s_protocol::peer`]).
+//! The path from one node's agent to another's, for moves, backups, standbys and images ([`litek8s_protocol::peer`]).
 //!
 //! ```text
 //! holder ─► mesh, or the node's address ─► the kubelet's port ─► TLS for SERVER_NAME ─► ticket ─► repository or volume
@@ -7,7 +7,7 @@
 //! The ticket names the one certificate to accept, which the serving agent has made for itself. So neither end asks a
 //! server, and a copy within a home goes on while its line is down. Tickets and key are never stored.
 //!
-//! The two nodes of a standby need no ticket, because they know each other's keys ([`mutual`]).
+//! Standbys and images need no ticket, because the nodes know each other's keys ([`mutual`]).
 
 mod dial;
 mod folder;
@@ -24,10 +24,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context;
+use futures::FutureExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use litek8s_daemon::pki::Identity;
+use litek8s_client::{Change, Client};
+use litek8s_daemon::pki::{Identity, der_of_pem};
 use litek8s_daemon::tls::ServingCertificate;
 use litek8s_protocol::peer::{Grant, Purpose, Ticket};
 use rustls::ServerConfig;
@@ -53,6 +55,8 @@ const SERVER_NAME: &str = "peer.litek8s.invalid";
 const MUTUAL_NAME: &str = "mutual.peer.litek8s.invalid";
 /// `GET` with any ticket: succeeds unless the ticket has ended, or a request with it has failed at the disk.
 const STATUS_PATH: &str = "/status";
+/// On a Node, by the node: the certificate by which other nodes recognise it, for standbys and images, in PEM.
+pub(crate) const CERTIFICATE: &str = "litek8s.dev/local-path-standby-certificate";
 /// On a Node that is in the mesh.
 const WIREGUARD_KEY: &str = "litek8s.dev/wireguard-public-key";
 
@@ -138,6 +142,35 @@ pub(crate) fn addresses(node: &Node) -> Option<Vec<SocketAddr>> {
     let in_mesh = networks.filter_map(|network| network.hosts().find(|host| *host != network.network()));
     let own = status.addresses.iter().flatten().flat_map(|one| one.address.parse::<IpAddr>());
     Some(in_mesh.chain(own).map(|address| SocketAddr::new(address, port)).collect())
+}
+
+/// Where a node answers with its [`Key`], unless it is leaving the cluster or has published none.
+pub(crate) fn endpoint(node: &Node) -> Option<Endpoint> {
+    let certificate =
+        node.annotations().get(CERTIFICATE).filter(|_| node.metadata.deletion_timestamp.is_none())?;
+    let addresses = addresses(node).unwrap_or_default();
+    Some(Endpoint { node: node.name_any(), addresses, certificate: certificate.clone() })
+}
+
+pub(crate) fn is_same_certificate(pem: &str, der: &[u8]) -> bool {
+    der_of_pem(pem).is_ok_and(|known| known == der)
+}
+
+/// All Nodes, unless no server has listed them yet. Other components watch the Nodes, so the list is at hand.
+pub(crate) fn listed_nodes(client: &Client) -> Option<Vec<Arc<Node>>> {
+    let Change::Listed(nodes) = client.nodes().next().now_or_never()? else { return None };
+    Some(nodes)
+}
+
+/// Posts to one of the paths that a server has for the kubelet's port.
+pub(crate) async fn ask_server<T: serde::de::DeserializeOwned>(
+    client: &Client,
+    operation: &str,
+    body: Vec<u8>,
+) -> anyhow::Result<T> {
+    let request =
+        http::Request::post(format!("/v1-litek8s/kubelets/{}/{operation}", client.node_name())).body(body)?;
+    Ok(client.kube().request(request).await?)
 }
 
 #[cfg(test)]

@@ -156,14 +156,3 @@ impl Port {
         }
     }
 }
-
-/// Posts to one of the paths that a server has for this port.
-async fn ask_server<T: serde::de::DeserializeOwned>(
-    client: &Client,
-    operation: &str,
-    body: Vec<u8>,
-) -> anyhow::Result<T> {
-    let request =
-        http::Request::post(format!("/v1-litek8s/kubelets/{}/{operation}", client.node_name())).body(body)?;
-    Ok(client.kube().request(request).await?)
-}

@@ -39,7 +39,7 @@ use crate::volumes::local_path::StandbyCopies;
 use crate::volumes::pod_dir::blocking;
 pub(crate) use drain::{finish_handover, is_drained};
 use room::Room;
-pub(crate) use serve::serve;
+pub(crate) use serve::answer;
 pub(crate) use takeover::{confirmed, hold, may_fail_over, mount_refusal};
 
 /// The extension of the file by which a target knows its copies.

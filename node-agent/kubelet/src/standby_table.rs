@@ -7,8 +7,8 @@ mod sent;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 
@@ -23,7 +23,8 @@ const DIRECTORY: &str = "standbys";
 /// What the tasks of all groups share.
 pub(crate) struct Standbys {
     pub(crate) directory: PathBuf,
-    pub(crate) key: OnceLock<Key>,
+    /// The node also shares images with it.
+    pub(crate) key: Arc<OnceLock<Key>>,
     pub(crate) groups: watch::Sender<Groups>,
     /// Whether the saved `groups` could not be read, and no server has listed them since.
     pub(crate) are_groups_lost: AtomicBool,
@@ -41,7 +42,7 @@ impl Standbys {
         });
         Self {
             directory,
-            key: OnceLock::new(),
+            key: Arc::default(),
             are_groups_lost: saved.is_err().into(),
             groups: watch::Sender::new(saved.unwrap_or_default()),
             sent: watch::Sender::default(),

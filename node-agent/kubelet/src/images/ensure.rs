@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Secret;
 use litek8s_client::EventType;
-use litek8s_image::{Credential, Image, Progress, Reference, Store};
+use litek8s_image::{Credential, Image, Progress, Reference};
 
 use super::progress::Reporter;
-use super::{ImageArgs, blocking};
+use super::sources::{Obtained, Sources};
+use super::{Images, blocking};
 
 /// The keys of Secrets of the types `kubernetes.io/dockerconfigjson` and `kubernetes.io/dockercfg`.
 const SECRET_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
@@ -28,6 +29,8 @@ pub(super) struct Request<'a> {
     pub(super) image: &'a str,
     pub(super) pull_policy: Option<&'a str>,
     pub(super) secrets: &'a [Arc<Secret>],
+    /// Whether the node may get an image that it lacks.
+    pub(super) may_add: bool,
     /// Records an event with a reason and a message.
     pub(super) record: &'a (dyn Fn(EventType, &str, String) + Sync),
     /// Shows in the pod's status how far a long pull is.
@@ -35,7 +38,7 @@ pub(super) struct Request<'a> {
 }
 
 impl Request<'_> {
-    pub(super) async fn run(&self, store: &Store, args: &ImageArgs) -> Result<Image, ImageError> {
+    pub(super) async fn run(&self, images: &Images) -> Result<Image, ImageError> {
         let image = self.image;
         let reference: Reference = image.parse().map_err(|error| {
             let message = format!(
@@ -46,11 +49,9 @@ impl Request<'_> {
         })?;
         let credentials = self.credentials();
         let (wanted, offered) = (reference.clone(), credentials.clone());
-        let present = blocking(store, move |store| Ok(store.get_as(&wanted, &offered))).await.ok().flatten();
-        match (self.pull_policy, present) {
-            (Some("Always"), present) => {
-                self.pull(store, args, &reference, &credentials, present.is_some()).await
-            }
+        let present = blocking(&images.store, move |store| Ok(store.get_as(&wanted, &offered)));
+        match (self.pull_policy, present.await.ok().flatten()) {
+            (Some("Always"), present) => self.pull(images, &reference, &credentials, present.is_some()).await,
             (_, Some(present)) => {
                 let message = format!(
                     "Container image {image:?} already present on machine and can be accessed by the pod"
@@ -58,37 +59,50 @@ impl Request<'_> {
                 (self.record)(EventType::Normal, "Pulled", message);
                 Ok(present)
             }
-            // The same words whether the image is absent or another pod's: a pod is not to learn which.
-            (Some("Never"), None) => {
-                let message = format!("Container image {image:?} is not present with pull policy of Never");
-                (self.record)(EventType::Warning, "ErrImageNeverPull", message.clone());
-                Err(ImageError { reason: "ErrImageNeverPull", message })
-            }
-            (_, None) => self.pull(store, args, &reference, &credentials, false).await,
+            (_, None) if self.may_add => self.pull(images, &reference, &credentials, false).await,
+            (_, None) => Err(self.never_pulled()),
         }
+    }
+
+    /// The same words whether the image is absent or another pod's: a pod is not to learn which.
+    fn never_pulled(&self) -> ImageError {
+        let message = format!("Container image {:?} is not present with pull policy of Never", self.image);
+        (self.record)(EventType::Warning, "ErrImageNeverPull", message.clone());
+        ImageError { reason: "ErrImageNeverPull", message }
     }
 
     async fn pull(
         &self,
-        store: &Store,
-        args: &ImageArgs,
+        images: &Images,
         reference: &Reference,
         credentials: &[Credential],
         is_present: bool,
     ) -> Result<Image, ImageError> {
         let (image, start) = (self.image, Instant::now());
-        (self.record)(EventType::Normal, "Pulling", format!("Pulling image {image:?}"));
+        let begin = || (self.record)(EventType::Normal, "Pulling", format!("Pulling image {image:?}"));
         let reporter = Reporter::new(image, self.show, self.record);
         let report = |progress: Progress| reporter.report(&progress, start.elapsed());
+        let sources = Sources { images, image, reference, credentials, progress: &report };
         // Boxed, so that a pod whose image is there does not carry the state of a pull.
-        match Box::pin(store.pull(reference, credentials, &args.registry_options(), &report)).await {
-            Ok(pulled) => {
+        let result = match self.pull_policy {
+            Some("Never") => Box::pin(sources.imported(begin)).await.ok_or_else(|| self.never_pulled())?,
+            Some("Always") => {
+                begin();
+                Box::pin(sources.registry(is_present)).await
+            }
+            _ => {
+                begin();
+                Box::pin(sources.any()).await
+            }
+        };
+        match result {
+            Ok(Obtained { image: pulled, origin }) => {
                 let (time, size) = (
                     Duration::new(start.elapsed().as_secs(), start.elapsed().subsec_millis() * 1_000_000),
                     pulled.size,
                 );
                 let message = format!(
-                    "Successfully pulled image {image:?} in {time:?} ({time:?} including waiting). Image size: {size} bytes."
+                    "Successfully pulled image {image:?} in {time:?} ({time:?} including waiting). Image size: {size} bytes. {origin}"
                 );
                 (self.record)(EventType::Normal, "Pulled", message);
                 Ok(pulled)

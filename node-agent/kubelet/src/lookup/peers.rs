@@ -1,8 +1,8 @@
-//! What this node's pods and volumes are to the agents of other nodes.
+//! What this node's pods, volumes and images are to the agents of other nodes.
 
+use anyhow::Context;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
-use litek8s_client::Change;
 use litek8s_podspec::claim_name;
 use litek8s_protocol::peer::{Grant, Purpose};
 use litek8s_volume::replica;
@@ -11,9 +11,11 @@ use serde::de::DeserializeOwned;
 
 use super::Lookup;
 use crate::host::Host;
-use crate::peer::{Backend, Link, Membership};
+use crate::images::is_about_images;
+use crate::peer::{self, Backend, Link, Membership};
 use crate::pod::{name, namespace, pod_spec};
-use crate::streams::{ByteStream, Refusal};
+use crate::standby;
+use crate::streams::{ByteStream, PeerConnection, Refusal};
 use crate::volumes::local_path::transfer::is_volume;
 
 const MAX_BODY: usize = 64 << 10;
@@ -50,6 +52,21 @@ pub(super) async fn probe(body: ByteStream) -> Result<ByteStream, Refusal> {
     Ok(crate::backup::probe(decode(body).await?).map(|found| encode(&found)).flatten_stream().boxed())
 }
 
+/// Serves a node that shows its key instead of a ticket, until the connection ends or is upgraded.
+pub(super) async fn serve_mutual(host: &Host, connection: PeerConnection) -> anyhow::Result<()> {
+    let key = host.standbys.key.get().context("the node has no key yet")?;
+    let (stream, client) = key.accept(connection.handshake).await?;
+    let (client, slot) = (&client[..], &*connection.slot);
+    let answer = move |request: http::Request<hyper::body::Incoming>| async move {
+        if is_about_images(request.uri()) {
+            host.images.serve(&request.into_parts().0.uri, client, slot).await
+        } else {
+            standby::answer(host, request, client, slot).await
+        }
+    };
+    peer::serve_requests(stream, answer).await
+}
+
 /// Names a pod that may write to the claim `NAMESPACE/NAME`, also one that the API no longer has.
 pub(super) fn writer(host: &Host, claim: &str) -> Option<String> {
     host.table.all().iter().filter(|view| !view.progress.finished).find_map(|view| {
@@ -70,9 +87,7 @@ impl Host {
 
 impl Backend for Host {
     fn membership(&self, node: &str) -> Membership {
-        // Other components watch the Nodes, so the list is at hand.
-        let listed = self.client.nodes().next().now_or_never();
-        let Some(Change::Listed(all)) = listed else { return Membership::Unknown };
+        let Some(all) = peer::listed_nodes(&self.client) else { return Membership::Unknown };
         let found = all.iter().find(|it| it.metadata.name.as_deref() == Some(node));
         match found.filter(|node| node.metadata.deletion_timestamp.is_none()) {
             Some(node) => Membership::Member { uid: node.metadata.uid.clone().unwrap_or_default() },

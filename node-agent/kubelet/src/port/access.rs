@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::ask_server;
+use crate::peer::ask_server;
 use crate::streams::Refusal;
 
 /// How long a verdict is used.

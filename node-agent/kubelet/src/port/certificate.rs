@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::ask_server;
+use crate::peer::ask_server;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between the beginnings of two requests.

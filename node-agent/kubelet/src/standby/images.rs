@@ -129,8 +129,7 @@ async fn pull(host: &Host, room: &Room, pods: &[Wanted]) -> (Vec<Image>, Option<
         for (image, policy) in images {
             let (room, state_dir) = (room.clone(), host.state_dir.clone());
             let room = blocking(move || room.make(&state_dir, Usage::default())).await;
-            let policy = if room.is_ok() { policy.as_deref() } else { Some("Never") };
-            match host.images.prefetch(image, policy, secrets).await {
+            match host.images.prefetch(image, policy.as_deref(), secrets, room.is_ok()).await {
                 Ok(image) => pulled.push(image),
                 Err(error) => {
                     let cause = room.map_or_else(|full| full.to_string(), |()| error.message);

@@ -14,13 +14,11 @@ use litek8s_protocol::local_path::standby::node::{self, SUPPORTED};
 use tokio::time::sleep;
 
 use crate::host::Host;
-use crate::peer::{self, Endpoint, Key};
+use crate::peer::{self, CERTIFICATE, Endpoint, Key};
 use crate::standby_table::{Group, Groups, save};
 use crate::volumes::local_path::annotate;
 use crate::volumes::pod_dir::blocking;
 
-/// On a Node, by the node: the certificate by which the other node of a standby recognises it, in PEM.
-pub(super) const CERTIFICATE: &str = "litek8s.dev/local-path-standby-certificate";
 const KEY_FILE: &str = "key.pem";
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -46,9 +44,8 @@ fn groups_of(
     addresses: impl Fn(&Node) -> Vec<SocketAddr>,
 ) -> Option<Groups> {
     let endpoint = |name: &String| {
-        let node = nodes.get(name).filter(|node| node.metadata.deletion_timestamp.is_none())?;
-        let certificate = node.annotations().get(CERTIFICATE)?.clone();
-        Some(Endpoint { node: name.clone(), addresses: addresses(node), certificate })
+        let node = nodes.get(name)?;
+        Some(Endpoint { addresses: addresses(node), ..peer::endpoint(node)? })
     };
     let groups = node::assignments(nodes.get(own)?.annotations()).into_iter().map(|(name, assignment)| {
         let peer = endpoint(if assignment.target == own { &assignment.source } else { &assignment.target });

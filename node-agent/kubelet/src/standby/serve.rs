@@ -4,38 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
-use futures::FutureExt;
+use anyhow::anyhow;
 use http::header::UPGRADE;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kube::ResourceExt;
-use litek8s_client::Change;
 use litek8s_daemon::connections::Slot;
-use litek8s_daemon::pki::der_of_pem;
 
 use super::dial::{ROUNDS, STANDING};
 use super::link::PROTOCOL;
-use super::nodes::CERTIFICATE;
 use super::standing;
 use crate::host::Host;
-use crate::peer;
+use crate::peer::{self, CERTIFICATE, is_same_certificate};
 use crate::standby_table::{Generations, Group, Sent};
-use crate::streams::{Body, Document, PeerConnection, Refusal};
+use crate::streams::{Body, Document, Refusal};
 
 /// How long a target waits for the source's watch to bring the same assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves a connection until it ends or becomes a link. A link no longer counts towards the port's limits, because each
-/// group has only one.
-pub(crate) async fn serve(host: &Host, connection: PeerConnection) -> anyhow::Result<()> {
-    let key = host.standbys.key.get().context("the node has no key for standbys yet")?;
-    let (stream, client) = key.accept(connection.handshake).await?;
-    let (client, slot) = (&client[..], &*connection.slot);
-    peer::serve_requests(stream, move |request| answer(host, request, client, slot)).await
-}
-
-async fn answer(
+/// Answers a request whose client has shown the certificate `client`. A connection that becomes a link no longer counts towards
+/// the port's limits, because each group has only one.
+pub(crate) async fn answer(
     host: &Host,
     request: Request<Incoming>,
     client: &[u8],
@@ -90,29 +79,28 @@ fn parse<'a>(path: &'a str, query: &str) -> Option<(&'a str, &'a str, Generation
 /// Whether `client` is the group's target, and means the same volumes.
 fn admits(group: &Group, client: &[u8], generations: &Generations) -> bool {
     group.generations() == *generations
-        && group.peer.as_ref().is_some_and(|peer| is_same(&peer.certificate, client))
+        && group.peer.as_ref().is_some_and(|peer| is_same_certificate(&peer.certificate, client))
 }
 
 /// Without a server, only the nodes of the saved assignments are known.
 fn is_of_a_node(host: &Host, client: &[u8]) -> bool {
-    let is_peer = |group: &Group| group.peer.as_ref().is_some_and(|peer| is_same(&peer.certificate, client));
+    let is_peer = |group: &Group| {
+        group.peer.as_ref().is_some_and(|peer| is_same_certificate(&peer.certificate, client))
+    };
     if host.standbys.groups.borrow().values().any(is_peer) {
         return true;
     }
-    let Some(Change::Listed(nodes)) = host.client.nodes().next().now_or_never() else { return false };
+    let nodes = peer::listed_nodes(&host.client).unwrap_or_default();
     nodes
         .iter()
         .map(Arc::as_ref)
         .filter_map(|node| node.annotations().get(CERTIFICATE))
-        .any(|it| is_same(it, client))
-}
-
-fn is_same(pem: &str, der: &[u8]) -> bool {
-    der_of_pem(pem).is_ok_and(|known| known == der)
+        .any(|it| is_same_certificate(it, client))
 }
 
 #[cfg(test)]
 mod tests {
+    use litek8s_daemon::pki::der_of_pem;
     use litek8s_protocol::local_path::standby::node::{Assignment, Member};
 
     use super::*;

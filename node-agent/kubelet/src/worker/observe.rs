@@ -102,7 +102,7 @@ impl Worker {
         text_within(&bytes, limit)
     }
 
-    /// Ends the back-off of pulls if an image that the pod waits for has been imported.
+    /// Ends the back-off of pulls if an image that the pod waits for has been imported, here or on a neighbour.
     pub(super) fn retry_pulls(&mut self) {
         let Some(status) = &self.status else { return };
         let lists = [
@@ -117,7 +117,7 @@ impl Worker {
             let of_volumes = image_volumes(&self.desired.pod).into_iter();
             let mut images = of_volumes.filter_map(|(_, source)| source.reference.as_deref()).chain(image);
             reason.is_some_and(|reason| reason.contains("Image"))
-                && images.any(|image| self.host.images.is_present(image))
+                && images.any(|image| self.host.images.has_arrived(image))
         });
         if arrived {
             self.handle(Event::Retry);
