@@ -73,3 +73,46 @@ async fn neighbours_share_an_image_with_the_pods_that_may_have_it() -> Result<()
     runs(&cluster, &NODES[2], ("imported", "r.test/imported:1"), "as an imported image.")?;
     cluster.passed()
 }
+
+mod long {
+    use litek8s_lab::Role;
+    use nix::sys::signal::Signal;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn neither_a_damaged_nor_a_hanging_neighbour_nor_a_silent_registry_stops_a_pod() -> Result<()> {
+        let cluster = Cluster::with_pods("sitefaults", 3, Runtime::Auto, &[]).await?;
+        let dir = tempfile::tempdir()?;
+        stock_registry(dir.path(), &tool("images/busybox.tar")?)?;
+        let registry = start_registry(&cluster, &Member::Outside, REGISTRY, dir.path())?;
+        NODES.iter().try_for_each(|node| use_mirror(&cluster, node, REGISTRY))?;
+        create_login(&cluster, REGISTRY)?;
+        runs(&cluster, &NODES[0], ("first", IMAGE), "It came from the registry.")?;
+        for layer in cluster.lab.state_dir(&NODES[0]).join("images/layers").read_dir()? {
+            let blob = layer?.path().join("blob");
+            let mut bytes = fs::read(&blob)?;
+            bytes.last_mut().into_iter().for_each(|byte| *byte ^= 1);
+            fs::write(blob, bytes)?;
+        }
+
+        drop(registry);
+        fails(&cluster, "damaged", "IfNotPresent", LOGIN, "wrong digest")?;
+        let _registry = start_registry(&cluster, &Member::Outside, REGISTRY, dir.path())?;
+        runs(&cluster, &NODES[1], ("second", IMAGE), "It came from the registry.")?;
+
+        let silence =
+            "table inet silent { chain input { type filter hook input priority 0; tcp dport 5000 drop; }; }";
+        cluster.run(&Member::Outside, &["nft", silence])?;
+        cluster.lab.signal(Role::Agent, &NODES[0], Signal::SIGSTOP)?;
+        let started = runs(
+            &cluster,
+            &NODES[2],
+            ("third", IMAGE),
+            "It came from node-2, because the registry is unavailable.",
+        );
+        cluster.lab.signal(Role::Agent, &NODES[0], Signal::SIGCONT)?;
+        started?;
+        cluster.passed()
+    }
+}

@@ -15,6 +15,7 @@ mod transport;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::error::StoreError;
@@ -45,12 +46,21 @@ pub struct RegistryOptions {
     pub retry_delay: Duration,
     /// The nodes that are asked for each layer before the registry.
     pub neighbours: Option<Arc<dyn Neighbours>>,
+    /// The pull sets it when an endpoint refuses, for a caller that will not wait for the other endpoints.
+    pub is_refused: Arc<AtomicBool>,
 }
 
 impl Default for RegistryOptions {
     fn default() -> Self {
         let (stall_timeout, retry_delay) = (Duration::from_secs(30), Duration::from_secs(1));
-        Self { file: None, default_endpoint: true, stall_timeout, retry_delay, neighbours: None }
+        Self {
+            file: None,
+            default_endpoint: true,
+            stall_timeout,
+            retry_delay,
+            neighbours: None,
+            is_refused: Arc::default(),
+        }
     }
 }
 
@@ -159,6 +169,7 @@ impl Store {
                     }
                 }
                 let is_refused = matches!(failure, Failure::Refused(_));
+                options.is_refused.fetch_or(is_refused, Ordering::Relaxed);
                 has_answered |= is_refused || matches!(failure, Failure::Store(_));
                 let with = credential.filter(|_| is_refused).map(|it| format!(" with {}", it.source));
                 failures.push(format!("{endpoint}{}: {failure}", with.unwrap_or_default()));

@@ -27,6 +27,22 @@ pub(super) struct Obtained {
     pub(super) origin: String,
 }
 
+/// What a pull has heard from the registry so far.
+#[derive(Default)]
+struct Heard {
+    manifest: AtomicBool,
+    /// A mirror may refuse, and the registry behind it then be silent.
+    refusal: Arc<AtomicBool>,
+}
+
+impl Heard {
+    /// Which images of the neighbours may stand in for a pull that is still waiting.
+    fn fallback(&self) -> Option<Origins> {
+        let origins = if self.refusal.load(Ordering::Relaxed) { Origins::Imported } else { Origins::Any };
+        (!self.manifest.load(Ordering::Relaxed)).then_some(origins)
+    }
+}
+
 /// The ways to get one image for one pod.
 pub(super) struct Sources<'a> {
     pub(super) images: &'a Images,
@@ -40,7 +56,7 @@ pub(super) struct Sources<'a> {
 impl Sources<'_> {
     /// Pulls what the registry has under the name. If the node has an image of that name, it probably needs no neighbour.
     pub(super) async fn registry(&self, is_present: bool) -> Result<Obtained, PullError> {
-        self.pull(is_present, &AtomicBool::default()).await
+        self.pull(is_present, &Heard::default()).await
     }
 
     /// Copies an image that was imported on a neighbour, if there is one. It calls `begin` before it does.
@@ -55,15 +71,15 @@ impl Sources<'_> {
 
     /// Tries the registry, and then the neighbours.
     pub(super) async fn any(&self) -> Result<Obtained, PullError> {
-        let has_answered = AtomicBool::default();
+        let heard = Heard::default();
         let while_silent = async {
             tokio::time::sleep(PATIENCE).await;
-            let is_silent = || !has_answered.load(Ordering::Relaxed);
-            let found = if is_silent() { self.find(Origins::Any).await } else { Vec::new() };
-            if is_silent() && !found.is_empty() { found } else { pending().await }
+            let Some(origins) = heard.fallback() else { return pending().await };
+            let found = self.find(origins).await;
+            if heard.fallback() == Some(origins) && !found.is_empty() { found } else { pending().await }
         };
         let error = tokio::select! {
-            pulled = self.pull(false, &has_answered) => match pulled {
+            pulled = self.pull(false, &heard) => match pulled {
                 Ok(obtained) => return Ok(obtained),
                 Err(error) => error,
             },
@@ -78,16 +94,20 @@ impl Sources<'_> {
         self.copy(&self.find(origins).await).await.map_err(|failures| with_failures(&error, failures))
     }
 
-    async fn pull(&self, is_present: bool, has_answered: &AtomicBool) -> Result<Obtained, PullError> {
+    async fn pull(&self, is_present: bool, heard: &Heard) -> Result<Obtained, PullError> {
         let Images { store, site, args, .. } = self.images;
         let shared = site.share(self.image, self.reference);
         if !is_present {
             shared.prepare();
         }
-        let options = RegistryOptions { neighbours: Some(shared), ..args.registry_options() };
+        let options = RegistryOptions {
+            neighbours: Some(shared),
+            is_refused: heard.refusal.clone(),
+            ..args.registry_options()
+        };
         let last = Mutex::new(Progress::default());
         let progress = |progress: Progress| {
-            has_answered.store(true, Ordering::Relaxed);
+            heard.manifest.store(true, Ordering::Relaxed);
             last.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&progress);
             (self.progress)(progress);
         };
@@ -106,8 +126,13 @@ impl Sources<'_> {
     async fn copy(&self, found: &[Arc<Found>]) -> Result<Obtained, Vec<String>> {
         let mut failures = Vec::new();
         for found in found {
-            let nodes = found.nodes.join(" and ");
-            let copy = found.copy(&self.images.store, (self.reference, self.credentials), self.progress);
+            let senders = Mutex::new(Vec::new());
+            let progress = |progress: Progress| {
+                *senders.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Vec::from_iter(progress.neighbours.keys().cloned());
+                (self.progress)(progress);
+            };
+            let copy = found.copy(&self.images.store, (self.reference, self.credentials), &progress);
             match Box::pin(copy).await {
                 Ok(image) => {
                     let why = if found.is_imported() {
@@ -115,9 +140,18 @@ impl Sources<'_> {
                     } else {
                         "because the registry is unavailable"
                     };
+                    // If this node had all layers, only the description came, from the first node.
+                    let senders = senders.lock().unwrap_or_else(PoisonError::into_inner);
+                    let nodes = if senders.is_empty() {
+                        found.nodes.first().cloned().unwrap_or_default()
+                    } else {
+                        senders.join(" and ")
+                    };
                     return Ok(Obtained { image, origin: format!("It came from {nodes}, {why}.") });
                 }
-                Err(error) => failures.push(format!("failed to copy it from {nodes}: {error}")),
+                Err(error) => {
+                    failures.push(format!("failed to copy it from {}: {error}", found.nodes.join(" and ")))
+                }
             }
         }
         Err(failures)

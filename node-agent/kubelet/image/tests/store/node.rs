@@ -46,7 +46,7 @@ impl Node {
             default_endpoint: false,
             stall_timeout: 2 * TIMEOUT,
             retry_delay: Duration::from_millis(1),
-            neighbours: None,
+            ..RegistryOptions::default()
         };
         Self { store: Store::open(&dir.path().join("images"), limits).unwrap(), options, dir }
     }
