@@ -144,9 +144,10 @@ impl Store {
             }
             Ok(()) | Err(_) => {}
         }
-        // A download has no name that could be linked.
+        // A download has no name. The first way to link it needs `/proc`, and the second the host's root.
         let from = format!("/proc/self/fd/{}", source.file.as_raw_fd());
         rustix::fs::linkat(CWD, from, CWD, &path, AtFlags::SYMLINK_FOLLOW)
+            .or_else(|_| rustix::fs::linkat(&source.file, "", CWD, &path, AtFlags::EMPTY_PATH))
             .map_err(|errno| StoreError::io("create", &path, errno))?;
         write(&dir.join(DESCRIPTION), &Description { diff_id, blob: source.blob }, &store)
     }

@@ -11,8 +11,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use litek8s_daemon::files::{DRAFT, PRIVATE_FILE};
-use rustix::io::Errno;
 
+use super::layers::random_name;
 use super::lock::Lock;
 use super::{LAYERS, NAMES, SIZE, Store, entries};
 use crate::error::{Result, StoreError};
@@ -63,20 +63,18 @@ impl Store {
             }
             return Err(StoreError::io("sync", self.dir(), error));
         }
-        for Unsynced { path, file } in &layers {
-            match rustix::fs::renameat(file, self.unsynced(Path::new(SIZE)), file, SIZE) {
-                // Another process has synced or removed the layer.
-                Ok(()) | Err(Errno::NOENT) => {}
-                Err(errno) => return Err(StoreError::io("write to", path, errno)),
-            }
+        let store = self.lock()?;
+        for layer in layers.iter().filter(|layer| layer.is_still_there()) {
+            mark_durable(&self.unsynced(&layer.path.join(SIZE)), &store)?;
         }
+        drop(store);
         // A tag must not leave its old image before the new one is durable.
         for Unsynced { path, file } in &layers {
             file.sync_all().map_err(|error| StoreError::io("sync", path, error))?;
         }
         let store = self.lock()?;
-        for Unsynced { path, .. } in names.iter().filter(|name| name.is_still_there()) {
-            std::fs::rename(path, path.with_extension("")).map_err(|e| StoreError::io("rename", path, e))?;
+        for name in names.iter().filter(|name| name.is_still_there()) {
+            mark_durable(&name.path, &store)?;
         }
         drop(store);
         sync_dir(&self.dir.join(NAMES))
@@ -108,9 +106,22 @@ impl Store {
     }
 }
 
+/// Takes the boot ID off a file's name. The lock keeps it from doing so in a layer that is being deleted.
+fn mark_durable(path: &Path, _store: &Lock) -> Result<()> {
+    match std::fs::rename(path, path.with_extension("")) {
+        // Another process has been faster.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other.map_err(|error| StoreError::io("rename", path, error)),
+    }
+}
+
+/// An import into a chroot may have no `/proc`. Any unused ID will do there, since an import syncs before it returns.
 pub(super) fn boot_id() -> Result<String> {
-    let id = std::fs::read_to_string(BOOT_ID).map_err(|error| StoreError::io("read", BOOT_ID, error))?;
-    Ok(id.trim().to_owned())
+    match std::fs::read_to_string(BOOT_ID) {
+        Ok(id) => Ok(id.trim().to_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => random_name(),
+        Err(error) => Err(StoreError::io("read", BOOT_ID, error)),
+    }
 }
 
 /// Replaces a file at once for all readers, without waiting for the disk. A power cut may leave it empty.

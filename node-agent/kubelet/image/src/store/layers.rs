@@ -64,10 +64,7 @@ impl Store {
 
     /// An unused path under `tmp/`.
     pub(super) fn temporary_path(&self) -> Result<PathBuf> {
-        let (dir, mut random) = (self.dir.join(TEMPORARY), [0; 8]);
-        aws_lc_rs::rand::fill(&mut random)
-            .map_err(|_| StoreError::io("name a folder in", &dir, io::Error::other("no random numbers")))?;
-        Ok(dir.join(format!("{:016x}", u64::from_ne_bytes(random))))
+        Ok(self.dir.join(TEMPORARY).join(random_name()?))
     }
 
     /// A file without a name, for a download or a decompressed archive. The kernel deletes it when it is closed.
@@ -144,4 +141,12 @@ impl Store {
         self.lease_layer(chain_id, &store)?
             .ok_or_else(|| StoreError::io("open", dir, io::ErrorKind::NotFound))
     }
+}
+
+pub(super) fn random_name() -> Result<String> {
+    let failed =
+        |_| StoreError::Io { action: "choose a file name".into(), cause: "no random numbers".into() };
+    let mut random = [0; 8];
+    aws_lc_rs::rand::fill(&mut random).map_err(failed)?;
+    Ok(format!("{:016x}", u64::from_ne_bytes(random)))
 }

@@ -53,6 +53,7 @@ fn fuzz_import<S: Strategy>(archives: impl FnOnce() -> S + Send, make: impl Fn(S
             |archive: &[u8]| store.import(memory_file(archive), &ImportOptions::default(), &mut |_| {});
         import(&Parts::new([base()], plain).oci_archive("base:1")).unwrap();
         let base = store.get(&"base:1".parse().unwrap()).unwrap();
+        assert!(store.contents(base.id.parse().unwrap()).unwrap().is_some(), "blobs are kept without /proc");
         let observe = || (snapshot(Path::new("/"), store.dir()), snapshot(&base.layers[0], Path::new("")));
         let before = observe();
         check(archives(), |value| {
@@ -66,7 +67,7 @@ fn fuzz_import<S: Strategy>(archives: impl FnOnce() -> S + Send, make: impl Fn(S
             store.collect_garbage(GcPolicy::ALL_UNUSED).unwrap();
             assert_eq!(observe(), before);
             let count = |dir: &str| store.dir().join(dir).read_dir().unwrap().count();
-            assert_eq!([count(""), count("records"), count("layers"), count("tmp")], [5, 1, 1, 0]);
+            assert_eq!([count(""), count("records"), count("layers"), count("tmp")], [6, 1, 1, 0]);
         });
     };
     std::thread::scope(|scope| drop(scope.spawn(confined)));
