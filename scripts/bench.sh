@@ -13,6 +13,7 @@ declare -A programs=(
     [backups]=bench/volumes/volume_backups.py
     [bad-days]=bench/outages/bad_days.py
     [cluster]=bench/cluster/cluster.py
+    [copies]=bench/volumes/volume_copies.py
     [daily-use]=bench/daily-use/daily_use.py
     [dev-in-docker]=bench/cluster/dev_in_docker.py
     [disturbances]=bench/outages/disturbances.py

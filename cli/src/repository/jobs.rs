@@ -170,13 +170,14 @@ impl Jobs {
         }
     }
 
-    /// Returns false, and keeps the holder, if it is the last one.
+    /// Returns false, and keeps the holder, if it is the last one. Otherwise its repository also becomes the last choice for
+    /// all other backups, because restic may take minutes to give up on each.
     fn drop_holder(&self, id: &str) -> bool {
-        self.holders()
-            .get_mut(id)
-            .filter(|holders| holders.len() > 1)
-            .map(|holders| holders.remove(0))
-            .is_some()
+        let mut all = self.holders();
+        let Some(holders) = all.get_mut(id).filter(|holders| holders.len() > 1) else { return false };
+        let failed = holders.remove(0).runner;
+        all.values_mut().for_each(|holders| holders.sort_by_key(|it| it.runner == failed));
+        true
     }
 
     /// Removes the backup `id` from every repository that has it.

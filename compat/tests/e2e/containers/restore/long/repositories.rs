@@ -66,10 +66,12 @@ async fn either_of_two_repositories_takes_backups_and_restores_them() -> Result<
     let listed = owner.run("litek8s restore list data")?;
     ensure!(listed.matches(&format!(" and node-1:{second}")).count() == 2, "{listed}");
 
-    // The first repository still lists its backups, but has lost their data.
+    // The first repository still lists its backups, but a file in them is damaged.
     let saved = owner.newest_backup()?;
     owner.write("broken")?;
-    owner.run(&format!("rm {first}/data/*/*"))?;
+    owner.run(&format!(
+        "dd if=/dev/zero of=$(ls -S {first}/data/*/* | head -n 1) bs=1k seek=100 count=1 conv=notrunc"
+    ))?;
     ensure!(owner.run(RESTORE)?.contains("trying the next repository"));
     owner.await_rows("saved saved")?;
 
