@@ -254,6 +254,12 @@ mod tests {
                 json!({"claims": {"n/db": same_disk}}),
                 "warning BackupConfig default: RepositoryOnSameDisk",
             ),
+            (false, json!({"copy": {"server": same_disk}}), ""),
+            (
+                false,
+                json!({"server": same_disk, "copy": {"server": {"lastBackup": {"snapshot": "2", "time": TIME}}}}),
+                "",
+            ),
             (false, json!({"server": same_disk}), "warning BackupConfig default: RepositoryOnSameDisk"),
             (
                 false,

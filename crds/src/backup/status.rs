@@ -155,13 +155,14 @@ impl BackupConfigStatus {
         }
     }
 
-    /// The claims whose [best](Self::best) backup is in the state [`State::SameDisk`].
+    /// The claims that are in the state [`State::SameDisk`] in this repository, and that no other one protects.
     pub fn claims_on_same_disk(&self) -> impl Iterator<Item = &String> {
         self.claims.keys().filter(|claim| self.is_on_same_disk(Some(claim)))
     }
 
     fn is_on_same_disk(&self, claim: Option<&str>) -> bool {
-        self.best(claim).is_some_and(|(status, task)| status.state_of(task) == State::SameDisk)
+        let state = |status: &Self| status.task_of(claim).map(|task| status.state_of(task));
+        state(self) == Some(State::SameDisk) && self.each().all(|it| state(it) != Some(State::BackedUp))
     }
 
     /// Those claims, and [`Self::CLUSTER_STATE`] if the server is in that state too.

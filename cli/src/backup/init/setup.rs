@@ -44,7 +44,10 @@ impl Setup<'_> {
         trial.check_node(&target.place, flags.node.is_some())?;
         let mut new = self.gather(target).await?;
         let unchanged = || match &current.working {
-            Some(place) => format!("nothing was changed, and backups still go to {}", place.location()),
+            Some(place) => {
+                let what = if flags.copy { "copies" } else { "backups" };
+                format!("{what} still go to {} as before", place.location())
+            }
             None => "nothing was changed".to_owned(),
         };
         let opened = self.try_out(&trial, &current, &mut new).await.with_context(unchanged)?;
