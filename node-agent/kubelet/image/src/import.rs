@@ -101,14 +101,18 @@ impl Store {
                 )));
             }
             let (mut layers, mut lower) = (Vec::new(), Vec::new());
-            for (id, blob) in LayerId::of_image(&configuration.diff_ids).into_iter().zip(blobs) {
+            let ids = LayerId::of_image(&configuration.diff_ids);
+            for (&id, blob) in ids.iter().zip(&blobs) {
                 progress(done.clone());
                 let added = self.add_layer(id, blob.clone(), blob.len, &|| Ok(lower.clone()), cancel);
-                let mut layer = added.map_err(|error| error.within(&names[0]))?;
-                self.keep_blob(&mut layer, id.diff_id, || self.copy_blob(blob, cancel));
+                let layer = added.map_err(|error| error.within(&names[0]))?;
                 lower.push(layer.fs.clone());
                 layers.push(layer);
                 done.layers += 1;
+            }
+            // The image runs without its blobs, so they get only the room that its layers have left.
+            for ((layer, id), blob) in layers.iter_mut().zip(ids).zip(blobs) {
+                self.keep_blob(layer, id.diff_id, || self.copy_blob(blob, cancel));
             }
             let image = self.add_record(configuration, &layers)?;
             for name in names {

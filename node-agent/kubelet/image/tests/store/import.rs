@@ -174,6 +174,15 @@ fn an_image_is_whole_after_a_power_cut() {
 }
 
 #[test]
+fn an_image_is_imported_even_if_its_blobs_do_not_fit() {
+    let node = Node::with("size=8m", Limits::default());
+    let layers = [1, 2].map(|seed| tar().file("content", noise(seed, 3 << 20)));
+    let image = node.unpack(layers).unwrap();
+    assert!(content(&image) == noise(2, 3 << 20));
+    assert_eq!(node.store.contents(image.id.parse().unwrap()).unwrap(), None);
+}
+
+#[test]
 fn a_damaged_store_is_repaired_by_the_next_import() {
     let node = Node::new();
     let archive = Parts::holding("a").oci_archive("app:1");
