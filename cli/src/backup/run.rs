@@ -1,5 +1,6 @@
 //! `litek8s backup run`: asks the leader for a run, and follows the BackupConfig's status.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -144,12 +145,17 @@ fn report(
         claims.iter().map(|claim| (claim.as_str(), status.claims.get(claim))).collect()
     };
     let (mut failed, mut text, mut results) = (0, String::new(), Vec::new());
+    let damage = status.current_damage().filter(|damage| damage.affects_new_backups());
+    // For each backup that went to the second repository, why the first one could not take it.
+    let mut diverted = Vec::new();
     for (label, task) in &tasks {
         let claim = Some(label).filter(|label| **label != SERVER);
         let direct = taken_directly(status, before, claim.copied());
-        match (outcome(status, label, *task), direct) {
+        let outcome = outcome(status, label, *task)
+            .and_then(|words| direct.and(damage).map_or(Ok(words), |damage| bail!("{}", damage.message)));
+        match (outcome, direct) {
             (Err(error), Some(backup)) => {
-                errln!("warning: {label}: the first repository has failed: {error}");
+                diverted.push(error.to_string());
                 text += &format!("{label}: {}, in the second repository\n", describe_backup(backup));
                 results.push(json!({"claim": claim, "backup": backup}));
             }
@@ -166,6 +172,9 @@ fn report(
         }
     }
     format.print(text, &results)?;
+    for cause in BTreeSet::from_iter(&diverted) {
+        errln!("warning: the first repository has failed: {cause}");
+    }
     for (claim, reason) in status.not_covered.iter().filter(|(_, it)| claims.is_empty() && it.is_at_risk()) {
         errln!("warning: {claim} is not backed up, because {reason}");
     }
@@ -176,7 +185,7 @@ fn report(
         }
     }
     ensure!(failed == 0, "{failed} of {} backups failed", tasks.len());
-    if let Some(damage) = status.current_damage().filter(|damage| damage.affects_new_backups()) {
+    if let Some(damage) = damage.filter(|_| diverted.len() < tasks.len()) {
         bail!("these backups may not restore: {}", damage.message);
     }
     Ok(())
