@@ -99,8 +99,13 @@ impl Owner {
             .map(drop)
     }
 
+    /// Waits until the cluster knows that every volume has had a directory.
+    fn await_mounted(&self) -> Result<()> {
+        self.run(r#"kubectl wait pv --all --timeout=2m --for=jsonpath='{.metadata.annotations.litek8s\.dev/local-path-created}'=true"#).map(drop)
+    }
+
     fn turn_backups_on(&self) -> Result<()> {
-        self.run(r#"kubectl wait pv --all --timeout=2m --for=jsonpath='{.metadata.annotations.litek8s\.dev/local-path-created}'=true"#)?;
+        self.await_mounted()?;
         self.run(block("Turn backups on", 0)?)?;
         self.run("kubectl wait backupconfig/default --for=condition=BackedUp --timeout=4m").map(drop)
     }

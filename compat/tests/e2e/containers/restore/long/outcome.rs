@@ -15,12 +15,26 @@ const DISK: &str = "/run/disk";
 async fn helm_the_disk_and_an_excluded_volume_agree_with_a_restore() -> Result<()> {
     let owner = Owner::new(Cluster::with_pods("restoresense", 2, Runtime::Auto, &["busybox"]).await?)?;
     let cluster = &owner.cluster;
+    let directory = |claim: &str| {
+        owner.run(&format!(
+            "kubectl get pv $(kubectl get pvc {claim} -o jsonpath={{.spec.volumeName}}) -o jsonpath={{.spec.local.path}}"
+        ))
+    };
+    owner.run("kubectl annotate pvc log litek8s.dev/backup=false")?;
+    owner.await_mounted()?;
+    let log = directory("log")?;
+    cluster.lab.power_off(&NODE).await?;
+    std::fs::remove_dir_all(log)?;
+    cluster.lab.start(&NODE).await?;
+    ensure!(owner.run("litek8s restore claim --missing --yes")?.contains("default/log will start EMPTY"));
+    cluster.pod("db-0").await_output("cat /data/rows; ls /log", "saved")?;
+    owner.write("saved")?;
+
     on_node(cluster, &format!("mkdir {DISK} && mount -t tmpfs disk {DISK} && mkdir {DISK}/data"))?;
     on_node(cluster, &format!("echo -n imported >{DISK}/data/rows"))?;
     owner.run(&format!("litek8s volume rebind data --directory {DISK}/data --evict"))?;
     owner.await_rows("imported saved")?;
     owner.run(&format!("{CHART}\nhelm install till ./till -n shop --create-namespace --set mode=good"))?;
-    owner.run("kubectl annotate pvc log litek8s.dev/backup=false")?;
     owner.turn_backups_on()?;
 
     owner.run("helm upgrade till ./till -n shop --set mode=bad")?;
@@ -32,23 +46,9 @@ async fn helm_the_disk_and_an_excluded_volume_agree_with_a_restore() -> Result<(
     owner.run("helm upgrade till ./till -n shop")?;
     ensure!(owner.run("kubectl get -n shop configmap/till -o jsonpath={.data.mode}")? == "good");
 
-    let directory = |claim: &str| {
-        owner.run(&format!(
-            "kubectl get pv $(kubectl get pvc {claim} -o jsonpath={{.spec.volumeName}}) -o jsonpath={{.spec.local.path}}"
-        ))
-    };
     owner.run("litek8s restore claim data --yes")?;
     ensure!(directory("data")?.starts_with(&format!("{DISK}/litek8s-volumes/")));
     owner.await_rows("imported saved")?;
-
-    // The tmpfs is lost with the power.
-    let log = directory("log")?;
-    cluster.lab.power_off(&NODE).await?;
-    std::fs::remove_dir_all(log)?;
-    cluster.lab.start(&NODE).await?;
-    let restored = owner.run("litek8s restore claim --missing --folder /var/lib/restored --yes")?;
-    ensure!(restored.contains("default/log will start EMPTY"));
-    cluster.pod("db-0").await_output("cat /data/rows; ls /log", "imported")?;
 
     let printed = owner.run("litek8s restore claim data --empty --yes")?;
     cluster.pod("db-0").await_output("ls /data; echo -n empty", "empty")?;
