@@ -33,10 +33,10 @@ class Copies(Backups):
         """Runs a backup with its copy, and returns the MB that the second and the first repository have gained."""
         before = self._sizes()
         self._measure(self._node.binary, "backup", "run", f"default/{CLAIM}")
-        status = self._node.kubectl_get("backupconfig/default")["status"]
-        first, copy = (it["claims"][f"default/{CLAIM}"]["lastBackup"] for it in (status, status["copy"]))
-        if copy.get("covers") != first["snapshot"]:
-            raise RuntimeError(f"the second repository lacks the backup: {status['conditions']}")
+        # The backup of a single claim does not wait for its copy.
+        backup = self._node.kubectl_get("backupconfig/default")["status"]["claims"][f"default/{CLAIM}"]["lastBackup"]
+        copied = f"--for=jsonpath={{.status.copy.claims.default/{CLAIM}.lastBackup.covers}}={backup['snapshot']}"
+        self._node.kubectl("wait", "backupconfig/default", copied, "--timeout=3m")
         return [(after - earlier) / 1e6 for after, earlier in zip(self._sizes(), before, strict=True)]
 
     def take_first_away(self) -> None:

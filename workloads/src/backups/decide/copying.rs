@@ -70,16 +70,17 @@ impl<'a> Pass<'a> {
         let Some(first) = self.first else { return };
         self.opened(outcome);
         let mut missing = None;
-        for id in &ended.snapshots {
-            let source = only_one(&outcome.source_snapshots, id);
-            match source.zip(source.and_then(|source| find_copy(outcome, source))) {
-                Some((source, copy)) => self.take_copy(id, source, copy, ended.phase == COPYING, outcome),
-                // A backup that has expired meanwhile is no longer needed.
-                None if source.is_none() && self.lacking().iter().all(|(_, last)| last.snapshot != *id) => {}
+        // A source that is no longer listed has expired meanwhile.
+        for (id, source) in
+            ended.snapshots.iter().filter_map(|id| Some((id, only_one(&outcome.source_snapshots, id)?)))
+        {
+            match find_copy(outcome, source) {
+                Some(copy) => self.take_copy(id, source, copy, ended.phase == COPYING, outcome),
                 None => missing = Some(id),
             }
         }
-        if let Some(id) = missing {
+        let mut lacking = self.lacking().into_iter().map(|(_, last)| &last.snapshot);
+        if let Some(id) = missing.or_else(|| lacking.find(|id| ended.snapshots.contains(id))) {
             let message = format!("restic did not copy the backup {id:.8} from {}", first.location);
             return self.copying_failed(Cause::new(Reason::Failed, message));
         }
@@ -92,7 +93,8 @@ impl<'a> Pass<'a> {
 
     /// A copy is confirmed if its source is.
     fn take_copy(&mut self, id: &str, source: &Snapshot, copy: &Snapshot, is_last: bool, listing: &Outcome) {
-        let part = if source.tags.server { Part::Server } else { Part::Claim(source.tags.claim.clone()) };
+        let part =
+            if source.tags.claim.is_empty() { Part::Server } else { Part::Claim(source.tags.claim.clone()) };
         let Some(theirs) = self.first.and_then(|first| part.of(first)) else { return };
         if part.of(&self.status).is_none_or(|own| own.volume != source.tags.volume) {
             return;

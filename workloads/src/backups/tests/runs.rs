@@ -156,7 +156,7 @@ fn a_new_config_finds_the_backups_and_a_new_location_has_none() {
     assert_eq!(world.status().claims_backed_up, "2/2");
     world.repository = None;
     world.spec(json!({"node": "b"}));
-    assert_eq!(world.run("1m")[0], "b try");
+    assert_eq!(count(&world.run("1m"), "b try"), 1);
     assert_eq!(world.status().claims_backed_up, "1/2");
 }
 
@@ -183,7 +183,9 @@ fn the_status_is_bounded() {
     world.fault = Some(("open", Cause::new(Reason::Failed, "é".repeat(5000))));
     world.run("2s");
     assert_eq!(world.status().claims_backed_up, "0/1003");
-    assert!(world.status().tasks().all(|task| task.failure.is_some()));
+    let status = world.status();
+    let others = [&status.repository, &status.server, &status.maintenance];
+    assert!(status.claims.values().chain(others).all(|task| task.failure.is_some()));
     assert!(world.store.view().get(&config_key()).unwrap().json.len() < 1 << 20);
 }
 
