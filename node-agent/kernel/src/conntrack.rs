@@ -152,13 +152,11 @@ fn change_each(
     socket: &mut NetfilterSocket,
     mut change: impl FnMut(&mut Writer, u8, Attributes<'_>),
 ) -> Result<usize, KernelError> {
-    let mut request = Writer::default();
-    request.message(SUBSYSTEM << 8 | GET, NLM_F_REQUEST | NLM_F_DUMP, 1, (ANY, 0), |_| {});
     let (mut parts, mut part) = (Vec::new(), Writer::default());
     let mut count = 0;
     // A dump that the kernel calls inconsistent is good enough: the connections it misses are new ones, which the
     // current rules have already judged.
-    socket.dump(&request, "connections", |message| {
+    socket.dump(&dump_request(), "connections", |message| {
         let before = part.bytes.len();
         change(&mut part, message.bytes[HEADER], message.attributes());
         count += usize::from(part.bytes.len() > before);
@@ -182,6 +180,25 @@ fn change_each(
         }
         None => Ok(count),
     }
+}
+
+/// The clients of `size` connections, or of all if there are fewer. The kernel lists connections in the order of their
+/// hashes, so this is a random sample.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn sample_clients(namespace: &Netns, size: usize) -> Result<Vec<IpAddr>, KernelError> {
+    let mut clients = Vec::with_capacity(size);
+    NetfilterSocket::open(namespace)?.dump_at_most(size, &dump_request(), "connections", |message| {
+        clients.extend(read_tuple(message.attributes()).map(|tuple| tuple.original_source));
+    })?;
+    Ok(clients)
+}
+
+fn dump_request() -> Writer {
+    let mut request = Writer::default();
+    request.message(SUBSYSTEM << 8 | GET, NLM_F_REQUEST | NLM_F_DUMP, 1, (ANY, 0), |_| {});
+    request
 }
 
 /// `CTA_ID` protects a new connection that reuses the same tuple from being deleted in place of its predecessor.

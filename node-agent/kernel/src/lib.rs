@@ -56,7 +56,7 @@ pub use broadcast::{Broadcast, BroadcastSocket};
 pub use bypass::{BypassProbe, PodPath};
 pub use conntrack::{
     Connection, Conntrack, InboundConnection, OpenConnection, Review, UdpFlow, forget_udp_flows,
-    forget_udp_flows_where, review_connections,
+    forget_udp_flows_where, review_connections, sample_clients,
 };
 pub use datagrams::{Datagram, Datagrams, Mark};
 pub use dns_link::{DNS_DEVICE, DnsLink};

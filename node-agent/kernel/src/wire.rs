@@ -295,6 +295,18 @@ impl NetfilterSocket {
         &mut self,
         request: &Writer,
         subject: &'static str,
+        each: impl FnMut(&Received<'_>),
+    ) -> Result<bool, KernelError> {
+        self.dump_at_most(usize::MAX, request, subject, each)
+    }
+
+    /// Like [`dump`](Self::dump), but ends with `Ok(false)` after `limit` messages. The socket then still holds the
+    /// rest, and has to be closed.
+    pub(crate) fn dump_at_most(
+        &mut self,
+        mut limit: usize,
+        request: &Writer,
+        subject: &'static str,
         mut each: impl FnMut(&Received<'_>),
     ) -> Result<bool, KernelError> {
         self.send(&request.bytes)?;
@@ -310,6 +322,8 @@ impl NetfilterSocket {
                     let what = format!("list {subject}");
                     return Err(KernelError::Refused { what, source: answer.error() });
                 }
+                let Some(left) = limit.checked_sub(1) else { return Ok(false) };
+                limit = left;
                 each(&message);
             }
         }

@@ -4,6 +4,10 @@
 //! connections that were never answered.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How often the size of a table that is almost empty is read.
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Numbers of connections, by the number of the pod that has opened them.
 pub(super) type Counts = BTreeMap<u32, usize>;
@@ -16,14 +20,18 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// A full table's count varies a little. A limit of 0 means none.
+    /// Whether only the reserve is left, from which other pods connect while room is made. A limit of 0 means none.
     pub(super) fn is_full(self) -> bool {
-        self.max > 0 && self.count >= self.max - self.max / 64
+        self.max > 0 && self.count >= self.max - self.max / 16
     }
 
-    /// Whether a flood could fill the table within a second or two.
-    pub(super) fn is_busy(self) -> bool {
-        self.max > 0 && self.count >= self.max / 4
+    /// When to read the size again, so that a flood does not use up the reserve unseen. The kernel has no event for it.
+    pub(super) fn next_reading(self) -> Duration {
+        match (self.count * 8).checked_div(self.max) {
+            None | Some(0) => IDLE_INTERVAL,
+            Some(1..6) => Duration::from_millis(250),
+            Some(_) => Duration::from_millis(50),
+        }
     }
 }
 
@@ -43,6 +51,13 @@ pub(super) fn excess(usage: Usage, opened: &Counts) -> Counts {
     above(share.unwrap_or(least)).filter(|(_, excess)| *excess > 0).collect()
 }
 
+/// The [`excess`] that is certain from a sample of `size` connections, of which the pods have opened `sampled`.
+pub(super) fn sampled_excess(usage: Usage, sampled: &Counts, size: usize) -> Counts {
+    // In a sample of thousands, a share is wrong by far less than the distance between a sixth and an eighth.
+    let estimates = sampled.iter().map(|(pod, count)| (*pod, usage.count / size.max(1) * count));
+    excess(usage, &estimates.filter(|(_, estimate)| *estimate > usage.max / 6).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,8 +75,16 @@ mod tests {
     }
 
     #[test]
+    fn a_sample_convicts_only_pods_that_are_far_above_their_share() {
+        let usage = Usage { count: 250_000, max: 262_144 };
+        let pods = |sampled: Counts| Vec::from_iter(sampled_excess(usage, &sampled, 2000).into_keys());
+        assert_eq!(pods([(2, 1700), (3, 290)].into()), [2]);
+        assert_eq!(pods([(3, 290)].into()), [0; 0], "the host has most of them");
+    }
+
+    #[test]
     fn nobody_loses_a_connection_while_there_is_room_or_for_what_others_have_opened() {
-        assert_eq!(lost(250, &[250]), []);
+        assert_eq!(lost(239, &[239]), []);
         assert_eq!(lost(256, &[32, 32, 32]), []);
         assert!(excess(Usage { count: 9000, max: 0 }, &[(2, 9000)].into()).is_empty(), "no limit");
     }

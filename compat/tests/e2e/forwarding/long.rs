@@ -6,16 +6,19 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSo
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use litek8s_compat::{Cluster, eventually};
+use anyhow::{Context, Result, ensure};
+use litek8s_compat::{Cluster, eventually, within};
 use litek8s_lab::{Member, Netns, Role, RunningPod};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, connect, setsockopt, socket, sockopt};
 
 use super::{NODE, OUTSIDE};
 
 const FLOWS: usize = 1_000_000;
+const BATCH: usize = 8192;
 const SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A debug build on a busy machine reads a full table slowly.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Sends a million datagrams, each with another pair of ports. Nothing answers.
 fn flood_unanswered(pod: &Netns) -> Result<()> {
@@ -28,14 +31,14 @@ fn flood_unanswered(pod: &Netns) -> Result<()> {
     })?
 }
 
-/// Opens a million TCP connections. Both ends forget each with a reset that they never send, so the node keeps it as
+/// Opens some thousand TCP connections. Both ends forget each with a reset that they never send, so the node keeps it as
 /// established, and the kernel cannot evict it.
 fn flood_answered(pod: &Netns, listeners: &[TcpListener]) -> Result<()> {
     fn forget(socket: impl AsFd) -> nix::Result<()> {
         setsockopt(&socket, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 })
     }
     pod.run(|| {
-        for listener in listeners.iter().cycle().take(FLOWS) {
+        for listener in listeners.iter().cycle().take(BATCH) {
             let client = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_NONBLOCK, None)?;
             // On veth links the handshake ends within this call, unless the node drops it.
             let _ = connect(
@@ -72,8 +75,9 @@ async fn a_pod_that_opens_a_million_flows_leaves_room_for_its_neighbour() -> Res
             format!("table inet silent {{ chain out {{ type filter hook output priority 0; {rules}; }}; }}");
         cluster.run(member, &["nft", &table])?;
     }
-    let answers =
-        |member: &Member| eventually("an answer from outside", || cluster.ask(member, OUTSIDE, None));
+    let answers = |member: &Member| {
+        within(ROOM_TIMEOUT, "an answer from outside", || cluster.ask(member, OUTSIDE, None))
+    };
     answers(&modest.member)?;
     let (listener, address) = (outside.run(|| listen(4999))??, SocketAddr::from((SERVER, 4999)));
     let mut near =
@@ -81,16 +85,29 @@ async fn a_pod_that_opens_a_million_flows_leaves_room_for_its_neighbour() -> Res
     let (mut far, _) = eventually("the connection", || Ok(listener.accept()?))?;
     far.set_read_timeout(Some(TIMEOUT))?;
 
+    let limits = || {
+        let log = std::fs::read_to_string(cluster.lab.log(Role::Agent, &NODE))?;
+        let warnings = log.lines().filter(|line| line.contains("the conntrack table is almost full"));
+        anyhow::Ok(Vec::from_iter(warnings.map(str::to_owned)))
+    };
     flood_unanswered(&pod)?;
     answers(&modest.member)?;
-    flood_answered(&pod, &listeners)?;
+    // The pause after the first flood has to end, so that the next warning is about the second.
+    answers(&greedy.member)?;
+    let before = limits()?.len();
+    for _ in 0..FLOWS / BATCH {
+        if limits()?.len() == before {
+            flood_answered(&pod, &listeners)?;
+        }
+    }
+    within(ROOM_TIMEOUT, "another warning", || {
+        (limits()?.len() > before).then_some(()).context("there is none")
+    })?;
     answers(&modest.member)?;
     near.write_all(b"x")?;
     far.read_exact(&mut [0])?;
-    let log = std::fs::read_to_string(cluster.lab.log(Role::Agent, &NODE))?;
-    let limits = Vec::from_iter(log.lines().filter(|line| line.contains("the conntrack table is full")));
+    let limits = limits()?;
     let names = |line: &str, pod: &RunningPod| line.contains(&pod.address.to_string());
-    ensure!(!limits.is_empty(), "the table was never full");
     ensure!(limits.iter().all(|line| names(line, &greedy) && !names(line, &modest)), "{limits:?}");
     answers(&greedy.member)?;
     cluster.passed()

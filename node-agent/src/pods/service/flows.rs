@@ -1,23 +1,23 @@
 //! Keeps one pod from filling the node's conntrack table, which would stop the new connections of all others.
 //!
-//! Nothing is counted for a packet or a connection: only a table that is full is read. `ct count` would walk the list of
+//! Nothing is counted for a packet or a connection: only a table that is almost full is read. `ct count` would walk the list of
 //! a pod's connections again and again.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use litek8s_kernel::{Conntrack, KernelError, Netns, Review};
+use litek8s_kernel::{Conntrack, KernelError, Netns, Review, sample_clients};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Pods;
-use crate::pods::flow_share::{Counts, Usage, excess};
+use crate::pods::flow_share::{Counts, IDLE_INTERVAL, Usage, excess, sampled_excess};
 
-/// How often the table's size is read, and how often while it is busy. The kernel has no event for it.
-const INTERVAL: Duration = Duration::from_secs(2);
-const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+/// How many connections are read to find the pods that fill the table.
+const SAMPLE_SIZE: usize = 2000;
 /// How long a pod that has filled the table can open no connection, and the pause after a full table was read.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -28,11 +28,11 @@ type Owners = BTreeMap<IpAddr, u32>;
 pub(super) async fn limit(pods: &Mutex<Pods>) {
     loop {
         let usage = usage();
-        if !usage.is_some_and(Usage::is_full) {
-            sleep(if usage.is_some_and(Usage::is_busy) { BUSY_INTERVAL } else { INTERVAL }).await;
+        let Some(usage) = usage.filter(|usage| usage.is_full()) else {
+            sleep(usage.map_or(IDLE_INTERVAL, Usage::next_reading)).await;
             continue;
-        }
-        if let Err(error) = make_room(pods).await {
+        };
+        if let Err(error) = make_room(pods, usage).await {
             tracing::warn!(%error, retry = true, "failed to make room in the full conntrack table, retrying");
         }
         sleep(PAUSE).await;
@@ -51,24 +51,37 @@ fn usage() -> Option<Usage> {
     Some(Usage { count: read("count")?, max: read("max")? })
 }
 
-async fn make_room(pods: &Mutex<Pods>) -> anyhow::Result<()> {
-    let owners = pods.lock().await.owners();
-    let Some(usage) = usage().filter(|_| !owners.is_empty()) else { return Ok(()) };
+async fn make_room(pods: &Mutex<Pods>, usage: Usage) -> anyhow::Result<()> {
+    let owners = Arc::new(pods.lock().await.owners());
+    if owners.is_empty() {
+        return Ok(());
+    }
+    let addresses = |excess: &Counts| {
+        Vec::from_iter(owners.iter().filter(|(_, pod)| excess.contains_key(pod)).map(|(ip, _)| *ip))
+    };
+    // Reading the whole table takes seconds, in which a flood would use up the reserve.
+    let clients = spawn_blocking(|| sample_clients(&Netns::current()?, SAMPLE_SIZE)).await??;
+    let mut sampled = Counts::new();
+    clients
+        .iter()
+        .filter_map(|client| owners.get(client))
+        .for_each(|pod| *sampled.entry(*pod).or_default() += 1);
+    pods.lock().await.set_limited(addresses(&sampled_excess(usage, &sampled, clients.len())))?;
+
     let counted = owners.clone();
     let (opened, unanswered) = spawn_blocking(move || count(&counted)).await??;
     let excess = excess(usage, &opened);
+    let limited = addresses(&excess);
+    pods.lock().await.set_limited(limited.clone())?;
     if excess.is_empty() {
         return Ok(());
     }
-    let limited =
-        Vec::from_iter(owners.iter().filter(|(_, pod)| excess.contains_key(pod)).map(|(ip, _)| *ip));
     tracing::warn!(
         addresses = ?limited,
-        "the conntrack table is full; the pods that fill it lose some connections, and can open none for {PAUSE:?}. If \
-         they need that many, raise net.netfilter.nf_conntrack_max from {}",
+        "the conntrack table is almost full; the pods that fill it lose some connections, and can open none for \
+         {PAUSE:?}. If they need that many, raise net.netfilter.nf_conntrack_max from {}",
         usage.max
     );
-    pods.lock().await.set_limited(limited)?;
     Ok(spawn_blocking(move || evict(&owners, &excess, &unanswered)).await??)
 }
 
