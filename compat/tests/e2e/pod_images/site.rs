@@ -23,12 +23,11 @@ fn runs(cluster: &Cluster, node: &Member, (pod, image): (&str, &str), origin: &s
     await_event(cluster, pod, origin)
 }
 
-/// The pod is on the third node. It is deleted afterwards, so that no later attempt of it fetches the image.
+/// The pod is on the third node.
 fn fails(cluster: &Cluster, pod: &str, policy: &str, secret: Option<&str>, cause: &str) -> Result<()> {
     create_pod_on(cluster, &NODES[2], pod, IMAGE, policy, secret)?;
     await_event(cluster, pod, cause)?;
-    await_state(cluster, pod, &["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull"])?;
-    cluster.kubectl.ok(&["delete", "pod", pod]).map(drop)
+    await_state(cluster, pod, &["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull"]).map(drop)
 }
 
 #[tokio::test]
@@ -54,6 +53,8 @@ async fn neighbours_share_an_image_with_the_pods_that_may_have_it() -> Result<()
     // A registry that refuses has the last word, also about a credential that it once accepted.
     fs::write(dir.path().join("users"), HTPASSWD.replace("user:", "successor:"))?;
     fails(&cluster, "revoked", "IfNotPresent", LOGIN, "401 Unauthorized")?;
+    // Its next attempt would get the image.
+    cluster.kubectl.ok(&["delete", "pod", "revoked"])?;
 
     drop(registry);
     fails(&cluster, "stranger", "IfNotPresent", None, "Connection refused")?;
@@ -66,8 +67,8 @@ async fn neighbours_share_an_image_with_the_pods_that_may_have_it() -> Result<()
 
     create_pod_on(&cluster, &NODES[1], "waiting", "r.test/imported:1", "Never", None)?;
     await_state(&cluster, "waiting", &["ErrImageNeverPull"])?;
-    let redis = tool("images/redis.tar")?.display().to_string();
-    let output = image_command(&cluster, &["import", "--tag", "r.test/imported:1", &redis], Stdio::null())?;
+    let archive = busybox.display().to_string();
+    let output = image_command(&cluster, &["import", "--tag", "r.test/imported:1", &archive], Stdio::null())?;
     ensure!(output.status.success(), "{output:?}");
     await_event(&cluster, "waiting", "It came from node-1, as an imported image.")?;
     runs(&cluster, &NODES[2], ("imported", "r.test/imported:1"), "as an imported image.")?;
@@ -98,6 +99,7 @@ mod long {
 
         drop(registry);
         fails(&cluster, "damaged", "IfNotPresent", LOGIN, "wrong digest")?;
+        cluster.kubectl.ok(&["delete", "pod", "damaged"])?;
         let _registry = start_registry(&cluster, &Member::Outside, REGISTRY, dir.path())?;
         runs(&cluster, &NODES[1], ("second", IMAGE), "It came from the registry.")?;
 
