@@ -84,7 +84,7 @@ class UpstreamPuller(Puller):
     def __init__(self, node: Node) -> None:
         hosts = node.directory / "registries" / ADDRESS / "hosts.toml"
         hosts.parent.mkdir(parents=True)
-        hosts.write_text(f'server = "http://{ADDRESS}"\n')
+        hosts.write_text(f'[host."http://{ADDRESS}"]\n')
         node.replace_agent_by_kubelet()
         super().__init__(node)
         [daemon] = processes(lambda it: (it / "exe").samefile(CONTAINERD) and (it / "cwd").samefile(node.directory))
