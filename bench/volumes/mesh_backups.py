@@ -24,7 +24,7 @@ from harness.waiting import eventually
 from pod_api import PodApi
 from volume_objects import create_claims, pod_spec
 
-NAS = "10.99.0.200"
+VM, ROUTER, NAS = "192.0.2.250", "192.0.2.101", "10.99.0.200"
 ROUND_TRIP_MS = 20
 # sshd is not installed, so its user and its directory exist only in its own mounts.
 SSHD = """(cat /etc/passwd; echo sshd:x:65533:65534::/run/sshd:/bin/false) >passwd
@@ -41,8 +41,9 @@ class Home:
         self._cleanup, self._nas = cleanup, cluster.add_laptop(NAS)
         # In a dev cluster the router shares a link with the VM, and would answer ARP for the home's addresses.
         cluster.inside("home-1", "sysctl", "-w", "net.ipv4.conf.all.arp_ignore=1")
-        [uplink] = json.loads(cluster.inside("home-1", "ip", "-4", "-json", "address", "show", "eth0"))
-        cluster.inside("server", "ip", "route", "add", NAS, "via", uplink["addr_info"][0]["local"])
+        # Both ways bypass the lab's internet, which would drop the NAS's private address.
+        cluster.inside("server", "ip", "route", "add", NAS, "via", ROUTER)
+        cluster.inside("home-1", "ip", "route", "add", VM, "dev", "eth0")
         api = PodApi(cluster.kubeconfig)
         create_claims(api, ["data"], "local-path", "10Gi")
         api.start_specs({"app": pod_spec(["data"]) | {"nodeSelector": {"kubernetes.io/hostname": "server"}}})
@@ -79,11 +80,12 @@ class Home:
         return int(link["stats64"]["rx"]["bytes"])
 
     def _serve(self, port: int, *command: Word) -> None:
-        enter = ("nsenter", f"--net={self._nas}")
-        server = subprocess.Popen([*enter, *command], cwd=self._cluster.directory, stdout=subprocess.DEVNULL)
+        line = ("nsenter", f"--net={self._nas}", *command)
+        server = subprocess.Popen(line, cwd=self._cluster.directory, stdout=subprocess.DEVNULL)
         self._cleanup.callback(server.wait)
         self._cleanup.callback(server.kill)
-        eventually("the NAS", lambda: run(*enter, "sh", "-c", f"ss -Hltn sport {port} | grep ."))
+        connect = ("timeout", "5", "bash", "-c", f"true </dev/tcp/{NAS}/{port}")
+        eventually("the direct way to the NAS", lambda: self._cluster.inside("server", *connect))
 
     def _use(self, repository: str, *keys: str) -> None:
         """Starts afresh. The first run creates the repository, and is not measured."""
