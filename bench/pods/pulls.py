@@ -24,7 +24,7 @@ from harness.processes import mebibytes, processes
 from harness.programs import CONTAINERD, run
 from harness.registry import ADDRESS, PROGRAM, Registry, programs, small_files
 from harness.report import UPSTREAM, Row, Table, main
-from harness.waiting import wait_for
+from harness.waiting import eventually, wait_for
 from pod_api import PodApi
 from pod_node import Node, running
 
@@ -93,7 +93,9 @@ class UpstreamPuller(Puller):
         self._own = set(run(*self._images, "list", "--quiet").split())
 
     def _disk(self) -> int:
-        return int(run("du", "-sB1", self.node.directory / "lib/containerd").split()[0])
+        # `du` fails while containerd is still deleting the pod's snapshots.
+        usage = eventually("the disk space", lambda: run("du", "-sB1", self.node.directory / "lib/containerd"))
+        return int(usage.split()[0])
 
     def _remove(self, image: str) -> None:
         run(*self._images, "remove", "--sync", *set(run(*self._images, "list", "--quiet").split()) - self._own)
