@@ -66,9 +66,16 @@ impl Checkpoints {
 
     /// The saved rules; `None` without a file.
     pub(crate) fn load(&self) -> anyhow::Result<Option<NodeRules>> {
+        Ok(self.load_with_revision()?.map(|(rules, _)| rules))
+    }
+
+    /// The saved rules and their [`revision`].
+    pub(crate) fn load_with_revision(&self) -> anyhow::Result<Option<(NodeRules, u32)>> {
         let Some(parts) = self.rules.load::<Vec<NodePolicySpec>>()? else { return Ok(None) };
         let misfit = || format!("the parts of {} do not fit together", self.rules.path().display());
-        NodeRules::assemble(&parts).with_context(misfit).map(Some)
+        let rules = NodeRules::assemble(&parts).with_context(misfit)?;
+        let revision = revision(&parts, &rules);
+        Ok(Some((rules, revision)))
     }
 
     /// The addresses of the saved gateway pods; none if the file cannot be used.
@@ -107,10 +114,21 @@ impl Checkpoints {
 }
 
 /// What the kernel's table records of the rules: the policies, and which of the node's pods they name. Each change of
-/// that is saved at once.
-pub(crate) fn revision(rules: &NodeRules) -> u32 {
+/// that is saved at once. `rules` are assembled from `parts`, whose digests stand for the policies.
+pub(crate) fn revision<'a>(parts: impl IntoIterator<Item = &'a NodePolicySpec>, rules: &NodeRules) -> u32 {
+    let policies: Id =
+        parts.into_iter().filter(|part| !part.policies.is_empty()).map(|part| part.digest).sum();
+    digest_with_own_pods(&policies, rules)
+}
+
+/// The revision in a table that 0.4.0 has written.
+pub(crate) fn revision_of_0_4(rules: &NodeRules) -> u32 {
+    digest_with_own_pods(&rules.policies, rules)
+}
+
+fn digest_with_own_pods(policies: &impl Serialize, rules: &NodeRules) -> u32 {
     let sets = rules.sets.iter().filter(|(_, set)| !set.pods.is_empty()).map(|(id, set)| (id, &set.pods));
-    let json = serde_json::to_string(&(&rules.policies, Vec::from_iter(sets))).unwrap_or_default();
+    let json = serde_json::to_string(&(policies, Vec::from_iter(sets))).unwrap_or_default();
     u32::try_from(digest([json]).0 >> u32::BITS).unwrap_or_default()
 }
 
@@ -122,7 +140,10 @@ fn local_part(objects: &Objects) -> Id {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::fixtures::{policy, spec};
 
     #[test]
     fn gateway_pods_of_version_1_are_read() {
@@ -145,6 +166,21 @@ mod tests {
             assert_eq!(rules.policies.len(), 1);
             assert!(rules.pods.values().any(|pod| pod.name == "running"), "{rules:?}");
         }
+    }
+
+    #[test]
+    fn the_revision_follows_policies_and_own_pods_but_no_remote_peer() {
+        let of = |digest: u64, member: Value| {
+            let policies = vec![policy("web", 2, json!({"ingress": []}))];
+            let parts =
+                [NodePolicySpec { digest: Id(digest), state: Id(digest), ..spec(policies, vec![member]) }];
+            revision(&parts, &NodeRules::assemble(&parts).unwrap())
+        };
+        let peer = |address: &str| json!({"set": Id(9), "addresses": [address]});
+        let first = of(1, peer("10.42.1.2"));
+        assert_eq!(of(1, peer("10.42.1.3")), first);
+        assert_ne!(of(2, peer("10.42.1.2")), first);
+        assert_ne!(of(1, json!({"set": Id(9), "pods": ["pod-3"]})), first);
     }
 
     #[tokio::test]

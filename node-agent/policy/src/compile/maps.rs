@@ -38,7 +38,7 @@ impl Builder<'_> {
 
         let api = self.api_rule(lane, by_policies.values().flatten().copied());
         let by_port = [Field::Address(lane.family), Field::Protocol, Field::Port];
-        let (mut ports, mut ranges) = (Set::verdict_map(by_port), Set::verdict_map(by_port).interval());
+        let (mut ports, mut ranges) = (Vec::new(), Vec::new());
         let mut others = Set::verdict_map([Field::Address(lane.family)]);
         for (indexes, pods) in by_policies {
             let Some(&(first, _)) = pods.first() else { continue };
@@ -48,7 +48,8 @@ impl Builder<'_> {
                 for (range, class) in &profile.ports {
                     let map = if range.first == range.last { &mut ports } else { &mut ranges };
                     let protocol = Datum::Protocol(protocol_number(range.protocol));
-                    map.put([address.into(), protocol, Datum::Ports(range.first, range.last)], class.clone());
+                    let key = vec![address.into(), protocol, Datum::Ports(range.first, range.last)];
+                    map.push((key, class.clone().into()));
                 }
                 others.put([address.into()], profile.others.clone());
                 for (cause, policy) in &profile.denials {
@@ -58,10 +59,13 @@ impl Builder<'_> {
             }
         }
 
+        // Each pod's elements are in order already, so collecting them is faster than inserting each.
+        let [ports, ranges] = [ports, ranges]
+            .map(|elements| Set { elements: elements.into_iter().collect(), ..Set::verdict_map(by_port) });
         let with_port = vec![lane.pod(), Selector::Protocol, Selector::DestinationPort];
         let maps = [
             ("ports", with_port.clone(), ports),
-            ("ranges", with_port, ranges),
+            ("ranges", with_port, ranges.interval()),
             ("pods", vec![lane.pod()], others),
         ];
         let rules = maps.map(|(stem, key, map)| {

@@ -10,7 +10,6 @@ use tokio::sync::watch;
 
 use crate::attachment::{Attachment, ports};
 use crate::book::Snapshot;
-use crate::checkpoint::revision;
 use crate::compile::{Compiler, DropSites};
 use crate::dataplane::Dataplane;
 use crate::domains;
@@ -22,6 +21,8 @@ use crate::view::View;
 #[derive(Clone, Default)]
 pub(super) struct Inputs {
     pub(super) rules: Option<Arc<NodeRules>>,
+    /// The [`revision`](crate::checkpoint::revision) of the rules.
+    pub(super) revision: u32,
     pub(super) orphans: Vec<Unlisted>,
     pub(super) is_listed: bool,
     pub(super) attachments: Attachments,
@@ -64,7 +65,7 @@ pub(super) fn reconcile(
         domains::fill(table, &view, book);
     }
     views.send_replace(view);
-    let table = ruleset.table.map(|table| table.with_revision(revision(rules)));
+    let table = ruleset.table.map(|table| table.with_revision(inputs.revision));
     let written = if inputs.is_adopted { Ok(false) } else { dataplane.write(table) };
     Outcome { guarded, written, sites: ruleset.sites }
 }

@@ -3,12 +3,13 @@
 use litek8s_client::diagnostics::{Entry, Kind};
 use litek8s_crds::policy::NodeRules;
 
-use crate::checkpoint::{Checkpoints, revision};
+use crate::checkpoint::{Checkpoints, revision_of_0_4};
 use crate::orphans::Unlisted;
 
 pub(super) struct Saved {
     /// `None` if they are unknown. The kernel's table then stays as it is until a server has listed them.
     pub(super) rules: Option<NodeRules>,
+    pub(super) revision: u32,
     /// `None` if their file is damaged.
     pub(super) orphans: Option<Vec<Unlisted>>,
     /// Whether the kernel has a table. Without one, as after a boot, no running pod is isolated.
@@ -23,16 +24,20 @@ impl Saved {
         in_force: Option<u32>,
     ) -> (Self, Vec<Entry>) {
         let mut damage = Vec::new();
-        let current = checkpoints.load().and_then(|rules| {
-            let is_current = rules.as_ref().zip(in_force).is_none_or(|(rules, it)| revision(rules) == it);
+        let current = checkpoints.load_with_revision().and_then(|saved| {
+            let is_current = saved
+                .as_ref()
+                .zip(in_force)
+                .is_none_or(|((rules, revision), it)| *revision == it || revision_of_0_4(rules) == it);
             anyhow::ensure!(is_current, "the saved policies differ from those that are enforced");
-            Ok(rules)
+            Ok(saved)
         });
-        let mut rules = current.unwrap_or_else(|error| {
+        let saved = current.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to load the saved network policies; no pod starts until they are listed");
             damage.push(Entry::failed(Kind::Checkpoint, checkpoints.rules.path().display(), error));
             None
         });
+        let (mut rules, revision) = saved.map_or((None, 0), |(rules, revision)| (Some(rules), revision));
         let orphans = match checkpoints.orphans.load() {
             Ok(orphans) => Some(orphans),
             Err(error) if has_table => {
@@ -47,6 +52,6 @@ impl Saved {
                 None
             }
         };
-        (Self { rules, orphans, has_table }, damage)
+        (Self { rules, revision, orphans, has_table }, damage)
     }
 }

@@ -21,7 +21,7 @@ use super::pass::{Inputs, Outcome, reconcile};
 use super::saved::Saved;
 use super::update::Update;
 use crate::ack::Ack;
-use crate::checkpoint::{Checkpoints, GatewayPods, Objects};
+use crate::checkpoint::{Checkpoints, GatewayPods, Objects, revision};
 use crate::compile::Compiler;
 use crate::dataplane::Dataplane;
 use crate::gate::{Applied, Attachments};
@@ -81,6 +81,7 @@ impl Task {
         let is_orphan_checkpoint_damaged = saved.orphans.is_none();
         let inputs = Inputs {
             rules: saved.rules.map(Arc::new),
+            revision: saved.revision,
             orphans: saved.orphans.unwrap_or_default(),
             saved_gateways: checkpoints.load_gateways(),
             is_adopted: saved.has_table,
@@ -202,6 +203,7 @@ impl Task {
                 self.outputs.sweep.notify_one();
             }
         }
+        self.inputs.revision = revision(objects.0.iter().map(|object| &object.spec), &rules);
         (self.inputs.rules, self.is_outdated) = (Some(rules), false);
         // The orphans reach the disk before the rules that lack them.
         self.update_orphans(orphans).await?;
