@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness.fleet import HOME, INTERNET, Fleet
 from harness.hosts import inside, leave_network
-from harness.machine_disk import make_key
+from harness.machine_disk import PASSWORD, make_key
 from harness.programs import TOOLS, prepare_process, run
 from harness.servers import Servers
 from harness.traffic import connect
@@ -105,7 +105,8 @@ def rebuild(fleet: Fleet, rows: str) -> tuple[int, str]:
     fleet.trust("cloud-vm")
     # The shell shows the output as it comes, and adds the status.
     script = '{ litek8s "$@" 2>&1; echo $?; } | tee rebuild.log >&2'
-    subprocess.run(fleet.on_laptop("sh", "-c", script, "sh", *REBUILD), stdin=subprocess.DEVNULL, check=True)
+    command = fleet.on_laptop(f"LITEK8S_SUDO_PASSWORD={PASSWORD}", "sh", "-c", script, "sh", *REBUILD)
+    subprocess.run(command, stdin=subprocess.DEVNULL, check=True)
     *lines, status = (fleet.directory / "rebuild.log").read_text().splitlines()
     output = "\n".join(lines)
     expect("backups resume" in output and "NO BACKUPS" not in output, "the rebuild has not reached its end")
