@@ -116,9 +116,10 @@ def rebuild(fleet: Fleet, rows: str) -> tuple[int, str]:
     return int(status), output
 
 
-def backups_of(fleet: Fleet, claim: str) -> list[str]:
-    points = json.loads(fleet.litek8s("restore", "list", claim, "--output=json"))
-    return [point["id"] for point in points if point["kind"] == "backup"]
+def backups(fleet: Fleet) -> set[tuple[str, str]]:
+    """The claim and the ID of each backup. It waits a minute for a NAS that is off."""
+    points = json.loads(fleet.litek8s("restore", "list", "--output=json"))
+    return {(point["claim"], point["id"]) for point in points if point["kind"] == "backup"}
 
 
 def start_applications(fleet: Fleet) -> None:
@@ -150,6 +151,7 @@ def test(fleet: Fleet) -> None:
 
     rows = add_rows(fleet)
     back_up(fleet)
+    before = backups(fleet)
     fleet.set_power("nas", on=False)
     fleet.set_power("home-b", on=False)
     status, output = rebuild(fleet, rows)
@@ -158,10 +160,11 @@ def test(fleet: Fleet) -> None:
     expect("default/notes is on home-b" in missing and "postgres" not in missing, "the list is wrong")
 
     # The backups go on without the NAS, and those of the volume that is still missing stay.
-    notes, postgres = backups_of(fleet, "notes"), backups_of(fleet, "postgres")
-    fleet.litek8s("backup", "run", "postgres")
-    expect(set(backups_of(fleet, "postgres")) - set(postgres), "PostgreSQL has no new backup")
-    expect(notes and backups_of(fleet, "notes") == notes, "the backups of the missing volume have changed")
+    print(fleet.litek8s("backup", "run", "postgres"), flush=True)
+    after = backups(fleet)
+    expect(any(claim == "default/postgres" for claim, _ in after - before), "PostgreSQL has no new backup")
+    notes = {backup for backup in after if backup[0] == "default/notes"}
+    expect(notes and notes <= before, f"the missing volume has the backups {notes}")
 
 
 def main() -> None:
