@@ -214,7 +214,8 @@ pub(crate) async fn warn_of_lost_flags(api: &Api) {
     }
 }
 
-fn print_warnings(log: &str) {
+/// Shows the warnings in a command's output, without its progress.
+pub(crate) fn print_warnings(log: &str) {
     log.lines().filter(|line| line.starts_with("warning")).for_each(|line| errln!("{line}"));
 }
 

@@ -64,7 +64,7 @@ impl Steps<'_, '_> {
         }
         if self.plan.confirms {
             let reply = api.litek8s("restore confirm --yes").await?;
-            reply.errors.lines().for_each(|warning| outln!("{warning}"));
+            recovery::print_warnings(&reply.errors);
             outln!("confirmed the restore; backups resume");
             recovery::warn_of_lost_flags(&api).await;
         }
