@@ -54,13 +54,15 @@ class Puller:
 
     def pull(self, image: str) -> Pull:
         """Starts a pod, and then removes it and its image."""
-        name, disk = f"pod-{next(NUMBERS)}", self._disk()
+        name, before = f"pod-{next(NUMBERS)}", self._disk()
         cpu = self.node.cpu()
         seconds = self.api.start_specs({name: busybox(SLEEP, image=image)})
         cpu, reported = self.node.cpu() - cpu, wait_for("the Event", lambda: self._reported(name))
         self.api.delete([name])
-        disk = self._disk() - disk
+        disk = self._disk() - before
         self._remove(image)
+        # Otherwise the next round would find the layers there.
+        wait_for("the image's files to go", lambda: self._disk() < before + disk / 2, timeout=90, interval=0.5)
         return Pull(seconds, reported, cpu, disk)
 
     def rounds(self, image: str) -> list[Pull]:
@@ -89,8 +91,11 @@ class UpstreamPuller(Puller):
         super().__init__(node)
         [daemon] = processes(lambda it: (it / "exe").samefile(CONTAINERD) and (it / "cwd").samefile(node.directory))
         socket = daemon / "root/run/containerd/containerd.sock"
-        self._images = (CONTAINERD.with_name("ctr"), "--address", socket, "--namespace=k8s.io", "images")
-        self._own = set(run(*self._images, "list", "--quiet").split())
+        self._ctr = (CONTAINERD.with_name("ctr"), "--address", socket, "--namespace=k8s.io")
+        self._own_images = self._list("images")
+
+    def _list(self, kind: str) -> set[str]:
+        return set(run(*self._ctr, kind, "list", "--quiet").split())
 
     def _disk(self) -> int:
         # `du` fails while containerd is still deleting the pod's snapshots.
@@ -98,7 +103,11 @@ class UpstreamPuller(Puller):
         return int(usage.split()[0])
 
     def _remove(self, image: str) -> None:
-        run(*self._images, "remove", "--sync", *set(run(*self._images, "list", "--quiet").split()) - self._own)
+        # The kubelet may leave a dead container, which holds the layers, to its collection a minute later.
+        for container in self._list("containers"):
+            with contextlib.suppress(ChildProcessError):
+                run(*self._ctr, "containers", "delete", container)
+        run(*self._ctr, "images", "remove", "--sync", *self._list("images") - self._own_images)
 
 
 @contextlib.contextmanager
