@@ -2,7 +2,6 @@
 //! follows from them, so after a boot without a server the node knows every standby that it has ever sent a round to.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use litek8s_protocol::local_path::standby::node::{self, SUPPORTED};
 use tokio::time::sleep;
 
 use crate::host::Host;
-use crate::peer::{self, CERTIFICATE, Endpoint, Key};
+use crate::peer::{self, CERTIFICATE, Key};
 use crate::standby_table::{Group, Groups, save};
 use crate::volumes::local_path::annotate;
 use crate::volumes::pod_dir::blocking;
@@ -22,31 +21,9 @@ use crate::volumes::pod_dir::blocking;
 const KEY_FILE: &str = "key.pem";
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// Where to dial a node. On a LAN, its own address comes before the mesh, whose second encryption would cost the
-/// application's node more than the rest of a round. That order stays while the `known` groups have it, because an agent that
-/// has just started dials before it has found its neighbours.
-fn addresses(node: &Node, is_on_lan: bool, known: &Groups) -> Vec<SocketAddr> {
-    let mesh_first = peer::addresses(node).unwrap_or_default();
-    let own = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    let is_own = |address: &SocketAddr| own.clone().any(|own| own.address.parse() == Ok(address.ip()));
-    let mut lan_first = mesh_first.clone();
-    if let Some(at) = lan_first.iter().position(is_own) {
-        lan_first[..=at].rotate_right(1);
-    }
-    let was_on_lan = known.values().flat_map(|group| &group.peer).any(|peer| peer.addresses == lan_first);
-    if is_on_lan || was_on_lan { lan_first } else { mesh_first }
-}
-
 /// `None` without the own Node, whose absence withdraws nothing: a restored server may never have had it.
-fn groups_of(
-    nodes: &BTreeMap<String, Arc<Node>>,
-    own: &str,
-    addresses: impl Fn(&Node) -> Vec<SocketAddr>,
-) -> Option<Groups> {
-    let endpoint = |name: &String| {
-        let node = nodes.get(name)?;
-        Some(Endpoint { addresses: addresses(node), ..peer::endpoint(node)? })
-    };
+fn groups_of(nodes: &BTreeMap<String, Arc<Node>>, own: &str) -> Option<Groups> {
+    let endpoint = |name: &String| peer::endpoint(nodes.get(name)?);
     let groups = node::assignments(nodes.get(own)?.annotations()).into_iter().map(|(name, assignment)| {
         let peer = endpoint(if assignment.target == own { &assignment.source } else { &assignment.target });
         (name, Group { assignment, peer })
@@ -80,10 +57,7 @@ pub(super) async fn follow(host: &Host) {
             },
             () = sleep(retry.unwrap_or_default()), if retry.is_some() => {}
         }
-        let locate = |node: &Node| {
-            addresses(node, !host.is_at_other_site(&node.name_any()), &standbys.groups.borrow())
-        };
-        let Some(mut groups) = groups_of(&nodes, own, locate) else { continue };
+        let Some(mut groups) = groups_of(&nodes, own) else { continue };
         retry = None;
         if saved.as_ref() != Some(&groups) {
             let (directory, content) = (standbys.directory.clone(), groups.clone());
@@ -150,7 +124,7 @@ mod tests {
             "a": {"metadata": {"annotations": {format!("{ASSIGNMENT_PREFIX}g"): assignment.to_string()}}},
             "b": {"metadata": {"annotations": {CERTIFICATE: "of b"}}},
         });
-        groups_of(&parse(nodes), "a", |_| Vec::new()).unwrap()
+        groups_of(&parse(nodes), "a").unwrap()
     }
 
     #[test]
@@ -161,35 +135,7 @@ mod tests {
         assert!(first.is_same_copy(&groups("b", &handover, json!({"maxLossSeconds": 60}))["g"]));
         assert!(!first.is_same_copy(&groups("b", &Step::Follow, json!({"generation": 1}))["g"]));
         assert!(!first.is_same_copy(&Group { peer: None, ..first.clone() }));
-        assert_eq!(groups_of(&BTreeMap::new(), "a", |_| Vec::new()), None);
-    }
-
-    #[test]
-    fn a_neighbour_is_dialled_directly_until_its_address_changes() {
-        let node = |address: &str| -> Node {
-            parse(json!({
-                "metadata": {"annotations": {"litek8s.dev/wireguard-public-key": "key"}},
-                "spec": {"podCIDRs": ["10.42.1.0/24"]},
-                "status": {
-                    "daemonEndpoints": {"kubeletEndpoint": {"Port": 9}},
-                    "addresses": [
-                        {"type": "InternalIP", "address": address},
-                        {"type": "ExternalIP", "address": "203.0.113.1"},
-                    ],
-                },
-            }))
-        };
-        let mut known = groups("b", &Step::Follow, json!({}));
-        let mut dialled = |address, is_on_lan| {
-            let found = addresses(&node(address), is_on_lan, &known);
-            known.get_mut("g").unwrap().peer.as_mut().unwrap().addresses.clone_from(&found);
-            format!("{found:?}")
-        };
-        assert_eq!(dialled("192.168.1.2", false), "[10.42.1.1:9, 192.168.1.2:9, 203.0.113.1:9]");
-        for is_on_lan in [true, false] {
-            assert_eq!(dialled("192.168.1.2", is_on_lan), "[192.168.1.2:9, 10.42.1.1:9, 203.0.113.1:9]");
-        }
-        assert_eq!(dialled("192.168.7.2", false), "[10.42.1.1:9, 192.168.7.2:9, 203.0.113.1:9]");
+        assert_eq!(groups_of(&BTreeMap::new(), "a"), None);
     }
 
     #[test]
