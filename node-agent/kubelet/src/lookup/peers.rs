@@ -80,7 +80,7 @@ pub(super) fn writer(host: &Host, claim: &str) -> Option<String> {
 
 impl Host {
     /// Whether data for that node is worth compressing. Without knowledge of the LAN, it is.
-    pub(crate) fn is_at_other_site(&self, node: &str) -> bool {
+    fn is_at_other_site(&self, node: &str) -> bool {
         !self.client.node_status().shares_a_lan(node)
     }
 }

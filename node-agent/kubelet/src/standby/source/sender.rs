@@ -39,7 +39,6 @@ struct Worker {
     runtime: runtime::Handle,
     roots: Roots,
     claims: BTreeSet<String>,
-    compress: bool,
     /// Of the current round, even if it fails.
     paused: Cell<Duration>,
 }
@@ -58,7 +57,6 @@ impl Sender {
             runtime: runtime::Handle::current(),
             roots,
             claims: group.claims(),
-            compress: host.is_at_other_site(&target),
             paused: Cell::default(),
         };
         let thread = LinkThread::spawn(link, move |link| {
@@ -104,7 +102,7 @@ impl Worker {
     ) -> anyhow::Result<()> {
         let (volumes, spool) = (self.roots.check()?, self.roots.spool());
         files::private_directory(&spool)?;
-        let mut sender = replica::Sender::connect(&volumes, &spool, (link, out), self.compress)?;
+        let mut sender = replica::Sender::connect(&volumes, &spool, (link, out))?;
         for command in commands {
             let (last, answer) = match command {
                 Command::Round(last, answer) => (last, answer),

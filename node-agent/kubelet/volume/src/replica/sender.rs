@@ -73,9 +73,9 @@ impl<'a> Sender<'a> {
         volumes: &[Volume],
         scratch: &Path,
         link: (impl Read + 'a, impl Write + 'a),
-        compress: bool,
     ) -> io::Result<Self> {
-        let mut link = Link::new(link, compress, None);
+        // Also on a LAN: a database's pages shrink several times, and TLS and WireGuard cost more for each byte than zstd.
+        let mut link = Link::new(link, true, None);
         let source =
             Source::connect(volumes, scratch, &mut link).inspect_err(|error| _ = link.fail(error))?;
         let (scratch, max_pause) = (scratch.to_owned(), MAX_PAUSE);

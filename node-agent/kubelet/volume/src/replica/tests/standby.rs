@@ -104,8 +104,7 @@ impl Group {
                 spend(&self.bytes, bytes.len() as u64).inspect_err(|_| near.shutdown(Shutdown::Both).unwrap())
             });
             rounds(
-                &mut Sender::connect(&self.volumes(&self.source), self.source.path(), (&near, line), true)
-                    .unwrap(),
+                &mut Sender::connect(&self.volumes(&self.source), self.source.path(), (&near, line)).unwrap(),
             )
         });
         [&self.steps, &self.bytes].iter().for_each(|budget| budget.store(u64::MAX, Relaxed));
