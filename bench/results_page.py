@@ -38,7 +38,7 @@ CHAPTERS = {
         ("An idle cluster", "endurance/rest.py", "rest"),
         ("Pods", "pods/run.py", "pods"),
         ("The first pod", "pods/first_pod.py", "first-pod"),
-        ("Pulls", "pods/pulls.py", "pulls"),
+        ("Pulls", "pods/image_pulls.py", "pulls"),
         ("Images from other nodes", "pods/shared_images.py", "shared-images"),
         ("Daily use", "daily-use/daily_use.py", "daily-use"),
         ("Metrics", "pods/scrape.py", "scrape"),
