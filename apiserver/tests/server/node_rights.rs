@@ -69,7 +69,8 @@ async fn only_a_node_itself_sends_its_heartbeat() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_needs_the_images_of_its_pods_and_standbys_and_cannot_claim_others() {
-    let server = Running::start().await;
+    // The controller of standbys would take back assignments that no PVC asks for.
+    let server = Running::start_with_flags(&["--disable-local-storage"]).await;
     let (admin, n1) = (server.admin(true).await, node(&server, "n1").await);
     let mut other = pod("other", "source");
     other["spec"]["containers"][0]["image"] = json!("without-standby");
