@@ -18,7 +18,7 @@ use crate::agent::{self, Unsupported};
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the other nodes are waited for once one has connected.
 const AFTER_CONNECTION: Duration = Duration::from_secs(2);
-/// The same once one was refused. That is nearly always the server's own answer, but may be from a firewall on one node's way.
+/// How long they are waited for once one was refused. A refusal may come from a firewall on that node's way.
 const AFTER_REFUSAL: Duration = Duration::from_secs(8);
 const NOTICE_DELAY: Duration = Duration::from_secs(10);
 /// Nodes whose round trips differ by less, such as those of one LAN, keep their order.

@@ -73,7 +73,7 @@ pub enum PullError {
     /// No endpoint delivered the image: one message for each attempt.
     #[error("{}", .0.join("; "))]
     Endpoints(Vec<String>),
-    /// The same, but no endpoint has said anything about the image: each was unreachable, overloaded or out of order.
+    /// No endpoint has said anything about the image, because each was unreachable, overloaded or out of order.
     #[error("{}", .0.join("; "))]
     Unavailable(Vec<String>),
     /// The node cannot store the image.
