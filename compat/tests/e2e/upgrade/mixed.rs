@@ -61,11 +61,15 @@ async fn a_death_beside_a_released_agent_evicts_no_healthy_pod() -> Result<()> {
     served()?;
     // The kernel does not change the priority of an existing chain.
     let (upgraded, new) = (base_chains(&cluster, &OLD)?, base_chains(&cluster, &NEW)?);
-    // The release did not record that it turned forwarding on, so the machine may be a router until it boots.
-    let (filter, others): (BTreeSet<_>, _) =
-        new.iter().cloned().partition(|chain| chain.contains("litek8s-forwarding"));
+    // The release did not record that it turned forwarding on, so the machine may be a router until it boots. Until then its
+    // pods also stay on the bridge, and are guarded there.
+    let without = |chains: &BTreeSet<String>, word: &str| {
+        let others = BTreeSet::from_iter(chains.iter().filter(|chain| !chain.contains(word)).cloned());
+        ensure!(others.len() < chains.len(), "{chains:#?} lacks {word}");
+        Ok(others)
+    };
     ensure!(
-        !filter.is_empty() && upgraded == others,
+        without(&upgraded, "bridge")? == without(&without(&new, "litek8s-forwarding")?, "netdev")?,
         "the upgraded node has {upgraded:#?}, a new one {new:#?}"
     );
     cluster.lab.reboot(&OLD).await?;
@@ -77,11 +81,13 @@ async fn a_death_beside_a_released_agent_evicts_no_healthy_pod() -> Result<()> {
     cluster.passed()
 }
 
-/// The table, name, hook and priority of each base chain.
+/// The family, table, name, hook and priority of each base chain. The chain of a pod's link is listed without its name.
 fn base_chains(cluster: &Cluster, node: &Member) -> Result<BTreeSet<String>> {
     let listed: Value = serde_json::from_str(&cluster.run(node, &["nft", "--json", "list", "chains"])?)?;
     let chains = listed["nftables"].as_array().into_iter().flatten().map(|item| &item["chain"]);
-    let describe =
-        |chain: &Value| ["table", "name", "hook", "prio"].map(|key| chain[key].to_string()).join(" ");
+    let describe = |chain: &Value| {
+        let name = if chain["family"] == "netdev" { &Value::Null } else { &chain["name"] };
+        format!("{} {} {name} {} {}", chain["family"], chain["table"], chain["hook"], chain["prio"])
+    };
     Ok(chains.filter(|chain| chain["hook"].is_string()).map(describe).collect())
 }
