@@ -10,7 +10,8 @@ full size. The runs without a standby count by their mean, and the node's metric
 
 A drain's downtime lasts from the end of the old PostgreSQL to the first command of the new container. At the death, the
 loss is the time from the newest transaction that survived to the power cut. The pause is the mean of those that the
-node reports. Processor time, disk reads and memory (`RssAnon`) are those of both agents together.
+node reports. Processor time, disk reads and memory (`RssAnon`) are those of both agents together. They include the
+agents' other work, such as an occasional walk through a volume to measure its size.
 """
 
 import argparse
