@@ -317,7 +317,7 @@ verify: tools ## Those checks, then generated manifests and clippy; changes noth
 	@scripts/verify.sh
 
 .PHONY: gate
-gate: ## What every change has to pass: verify, test-all, test-upstream, test-tutorial and test-cluster-file
+gate: ## The checks on one build: verify, test, test-upstream, test-tutorial and test-cluster-file
 	@.ci/run
 
 .PHONY: advisories

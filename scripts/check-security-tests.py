@@ -67,7 +67,7 @@ def rows() -> Iterator[str]:
             yield re.sub(r"\]\([^)]*\)|[\[`]", "", line.split("|")[1]).strip()
 
 
-def is_in_gate(test: str) -> bool:
+def is_in_test_all(test: str) -> bool:
     """A test that is ignored, or in a module named `long`, does not count."""
     module, function = test.split("::")
     path = Path(f"{module}.rs")
@@ -85,7 +85,7 @@ def problems() -> Iterator[str]:
     for row, tests in TESTS.items():
         if row not in found:
             yield f"{sys.argv[0]}: {PAGE} has no row {row!r}"
-        yield from (f"{PAGE}: the row {row!r}: the gate has no test {test}" for test in tests if not is_in_gate(test))
+        yield from (f"{PAGE}: the row {row!r}: test-all has no {test}" for test in tests if not is_in_test_all(test))
 
 
 if __name__ == "__main__":

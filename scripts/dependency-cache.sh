@@ -11,35 +11,22 @@ target=$(scripts/target-dir.sh)
 key=$({ rustc --version && grep '^checksum' Cargo.lock && cat .cargo/config.toml; } | sha256sum | cut -c -16)
 entry=$cache/dependencies-$key
 
-# Each profile, and its directory below target/.
-declare -A directories=([dev]=debug [e2e]=e2e)
-
-restore() { # DIRECTORY
-    [ -d "$entry/$1" ] && [ ! -e "$target/$1" ] || return 0
-    say "taking the compiled dependencies from $entry/$1"
-    mkdir -p "$target"
-    cp -a "$entry"/{CACHEDIR.TAG,"$1"} "$target"
-}
-
-save() { # PROFILE DIRECTORY
-    [ -d "$target/$2" ] && [ ! -e "$entry/$2" ] || return 0
-    rm -rf "$entry.partial"
-    mkdir -p "$entry" "$entry.partial/$2"
-    cp -a "$target/$2/build" "$entry.partial/$2"
-    # Cargo cleans only a directory that has its tag.
-    cp "$target/CACHEDIR.TAG" "$entry.partial"
-    cargo clean --quiet --locked --workspace --profile "$1" --target-dir "$entry.partial"
-    mv "$entry.partial"/{CACHEDIR.TAG,"$2"} "$entry"
-    rm -rf "$entry.partial"
-}
-
 case ${1:-} in
 restore)
-    for directory in "${directories[@]}"; do restore "$directory"; done
+    [ -d "$entry" ] && [ ! -e "$target/debug" ] || exit 0
+    say "taking the compiled dependencies from $entry"
+    mkdir -p "$target"
+    cp -a "$entry"/{CACHEDIR.TAG,debug} "$target"
     ;;
 save)
-    [ -e "$entry" ] || rm -rf "$cache"/dependencies-*
-    for profile in "${!directories[@]}"; do save "$profile" "${directories[$profile]}"; done
+    [ -d "$target/debug" ] && [ ! -e "$entry" ] || exit 0
+    rm -rf "$cache"/dependencies-*
+    mkdir -p "$entry.partial/debug"
+    cp -a "$target/debug/build" "$entry.partial/debug"
+    # Cargo cleans only a directory that has its tag.
+    cp "$target/CACHEDIR.TAG" "$entry.partial"
+    cargo clean --quiet --locked --workspace --profile dev --target-dir "$entry.partial"
+    mv "$entry.partial" "$entry"
     ;;
 *) die "usage: dependency-cache.sh restore|save" ;;
 esac

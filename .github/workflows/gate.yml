@@ -15,6 +15,10 @@ env:
   GIT_CONFIG_VALUE_0: "*"
 jobs:
   gate:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [gate, test-all]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.100-bookworm
@@ -30,4 +34,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - run: rustup component add clippy rustfmt
-      - run: make gate
+      - run: make ${{ matrix.target }}
