@@ -6,17 +6,42 @@ interface Routes {
   details: Details;
   policy: Matrix;
   placements: { services: { addresses: { address: string; node: string | null; explanation: string }[] }[] };
-  findings: { areas: { area: string; summary: string; severity?: Finding["severity"] }[]; findings: Finding[] };
-  network: { servers: Item[]; network: Item[]; unread?: string[]; public: PublicPorts };
+  findings: {
+    areas: { area: string; summary: string; severity?: Finding["severity"] }[];
+    /** Only some of each reason. */
+    findings: Finding[];
+    counts: FindingCount[];
+    /** The severity and reason of each object's worst finding. */
+    verdicts: Record<string, [Finding["severity"], string] | undefined>;
+    /** Whether the API server has answered. */
+    answered: boolean;
+    namespace: string | null;
+    time: number;
+  };
+  findings_about: Finding[];
+  network: { servers: Item[]; network: Item[]; public: PublicPorts; notices: Notice[] };
   inventory: { entrances: Entrance[]; claims: Claim[]; unbound: UnboundVolume[]; notices: Notice[] };
   chain: { findings: Finding[]; chain?: ChainLink[]; nearby?: Finding[] };
+  /** Millicores and bytes, by name. */
+  node_usage: Record<string, [number, number] | undefined>;
+  /** The same by `namespace/name`. */
+  pod_usage: Routes["node_usage"];
+  /** By node: its own disk under the empty key, and its mounted claims by `namespace/name`. */
+  disks: Record<string, Answer<Record<string, Space>>>;
+  /** By node and path. */
+  local_volumes: Routes["disks"];
   restore_points: { points: RestorePoint[]; gaps: string[] };
-  logs: string;
+  logs: { lines: string[]; hasOlder: boolean };
   manifest: string;
   /** The text behind a placeholder. */
   value: string;
   /** `time` is in Unix microseconds. */
-  log_search: { lines: { time: number; source: string; text: string }[]; searched: number; gaps: string[] };
+  log_search: {
+    lines: { time: number; pod: string; container: string; previous: boolean; text: string }[];
+    older: number;
+    searched: number;
+    gaps: string[];
+  };
   servers: { servers: Server[] };
   query: { data: { result: { metric: Labels; value: [number, string] }[] } };
   query_range: { data: { result: RangeSeries[] }; warnings?: string[] };
@@ -53,7 +78,7 @@ interface RestorePoint {
 
 interface Failure {
   /** `disconnected` is the page's own: `litek8s ui` did not answer. */
-  cause: "unauthenticated" | "forbidden" | "notFound" | "notGet" | "invalid" | "unavailable" | "disconnected";
+  cause: "unauthenticated" | "forbidden" | "notFound" | "notGet" | "invalid" | "unavailable" | "pending" | "disconnected";
   message: string;
 }
 
@@ -72,14 +97,15 @@ interface Notice {
 }
 
 interface Cluster {
-  target: { context: string; server: string; version: string; namespace: string };
+  pulse: { answered: string; failure: string | null };
+  target: { context: string; kubeconfigs: string[] | null; server: string; version: string; namespace: string };
   nodes: ClusterNode[];
   /** The pairs of nodes in the mesh that are not known to be direct. */
   links: Link[];
   /** The direct pairs whose kind of path is known. */
   paths: DirectPath[];
   vips: Vip[];
-  vipEvents: ClusterEvent[];
+  vipEvents: Events;
   notices: Notice[];
 }
 
@@ -95,10 +121,12 @@ interface ClusterNode {
   nat: string;
   natMessage: string;
   addresses: string[];
+  meshAddresses: string[];
   podNetworks: string[];
   version: string;
   pods: number | null;
-  cores: number | null;
+  /** Allocatable, like `memory`. */
+  millicores: number | null;
   /** In bytes. */
   memory: number | null;
   evidence: string | null;
@@ -133,6 +161,11 @@ interface Vip {
   problem: string | null;
 }
 
+interface Events {
+  newest: ClusterEvent[];
+  older: number;
+}
+
 interface ClusterEvent {
   time: number;
   warning: boolean;
@@ -147,7 +180,12 @@ interface Workload {
   kind: string;
   namespace: string;
   name: string;
-  desired: number | null;
+  state: "healthy" | "failing" | "waiting" | "idle";
+  isListed: boolean;
+  wanted: number;
+  ready: number;
+  isPaused: boolean;
+  canRollBack: boolean;
   schedule: string | null;
   pods: Pod[];
 }
@@ -161,26 +199,29 @@ interface Pod {
   pull: string | null;
   restarts: number;
   created: number | null;
-  containers: { name: string; image: string }[];
-  crashes: Crash[];
+  /** `Kind/name` */
+  controller: string | null;
+  hasEnded: boolean;
+  isReplaced: boolean;
+  /** The state of its node, if that cannot be asked for logs. */
+  silentHost: string | null;
+  hasEmptyDir: boolean;
+  containers: Container[];
 }
 
-interface Crash {
-  container: string;
-  exitCode: number;
-  reason: string | null;
-  finished: number | null;
-  previous: boolean;
-  recovered: boolean;
+interface Container {
+  name: string;
+  image: string;
+  isRunning: boolean;
+  hasPrevious: boolean;
+  /** The last run that has ended. */
+  ended: { exitCode: number; reason: string | null; finished: number | null; isPrevious: boolean; isCrash: boolean } | null;
 }
 
-/** An object with its worst finding. */
 interface Row {
   kind: string;
   namespace: string;
   name: string;
-  severity: Finding["severity"] | null;
-  reason: string | null;
 }
 
 interface Entrance extends Row {
@@ -189,6 +230,7 @@ interface Entrance extends Row {
   type: string | null;
   /** The ready ones, and all. */
   endpoints: [number, number] | null;
+  forwardable: number[];
 }
 
 interface UnboundVolume {
@@ -202,8 +244,11 @@ interface Claim extends Row {
   nodes: string[];
   phase: string | null;
   class: string | null;
-  capacity: string | null;
+  /** In bytes. */
+  capacity: number | null;
   volume: string | null;
+  /** The node and the path of a `local-path` volume. */
+  local: [string, string] | null;
   backup: { state: "complete" | "sameDisk"; time: string } | { state: "none" | "excluded" | "unknown" | "damaged" | "repositoryMissing" | "notCovered" } | null;
   standby: { node: string | null; state: string; moment: string | null; message: string } | null;
 }
@@ -217,7 +262,8 @@ interface ChainLink {
 interface Details {
   labels: Labels;
   annotations: Labels;
-  events: ClusterEvent[];
+  events: Events;
+  hasManifest: boolean;
   notices: Notice[];
 }
 
@@ -236,8 +282,10 @@ interface Endpoint {
   role: "workload" | "dns" | "outside";
   namespace: string;
   name: string;
+  kind: string;
   pod: string | null;
   addresses: string[];
+  omittedPorts: number;
 }
 
 interface PortVerdict {
@@ -262,6 +310,27 @@ interface Finding {
   output?: string;
   cure: string;
   effects?: Finding[];
+  log?: FindingLog;
+}
+
+interface FindingLog {
+  namespace: string;
+  pod: string;
+  /** Empty if it is the one that has crashed. */
+  container: string;
+  /** Whether it is the log of the last run that has ended. */
+  ended: boolean;
+}
+
+interface FindingCount {
+  area: string;
+  severity: Finding["severity"];
+  count: number;
+}
+
+interface Space {
+  usedBytes?: number | null;
+  availableBytes?: number | null;
 }
 
 interface Item {

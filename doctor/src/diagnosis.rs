@@ -22,19 +22,38 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// Reads and checks the cluster as [`diagnose`](crate::diagnose) does.
     pub fn read(client: Client, mode: Mode) -> BoxFuture<'static, Self> {
-        Box::pin(Self::read_with(client, mode, None))
+        Box::pin(Self::read_with(client, mode, None, None))
     }
 
-    /// Reads and checks the cluster again. The nodes probe again only if this diagnosis' probes are older than `max_age`.
-    pub fn again(&self, client: Client, mode: Mode, max_age: Duration) -> BoxFuture<'static, Self> {
-        Box::pin(Self::read_with(client, mode, self.probed.clone().filter(|(_, at)| at.elapsed() < max_age)))
+    /// The same with probes, for which those of an `earlier` diagnosis serve if they are younger than `max_age`. What may
+    /// not be listed everywhere is listed in `namespace`.
+    pub fn probe(
+        client: Client,
+        namespace: Option<String>,
+        earlier: Option<&Self>,
+        max_age: Duration,
+    ) -> BoxFuture<'static, Self> {
+        let probed = earlier.and_then(|it| it.probed.clone()).filter(|(_, at)| at.elapsed() < max_age);
+        Box::pin(Self::read_with(client, Mode::Probe, namespace, probed))
     }
 
-    async fn read_with(client: Client, mode: Mode, earlier: Option<(Vec<Answer>, Instant)>) -> Self {
+    async fn read_with(
+        client: Client,
+        mode: Mode,
+        namespace: Option<String>,
+        earlier: Option<(Vec<Answer>, Instant)>,
+    ) -> Self {
         let (mut answers, at) = earlier.unzip();
         let (ungrouped, cluster) =
-            examine(client, mode, None, None, &mut answers, &Progress::default()).await;
+            examine(client, mode, None, namespace.as_deref(), &mut answers, &Progress::default()).await;
         Self { ungrouped, cluster, probed: answers.map(|answers| (answers, at.unwrap_or_else(Instant::now))) }
+    }
+
+    /// The log that may have the cause of an object's failure: its namespace, pod and container, and whether it is that
+    /// of the previous run.
+    pub fn log_of(&self, object: &str) -> Option<([&str; 3], bool)> {
+        let log = self.ungrouped.logs.get(object)?;
+        Some(([&log.namespace, &log.pod, &log.container].map(String::as_str), log.is_previous))
     }
 
     /// The objects, if the API has answered.

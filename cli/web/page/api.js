@@ -2,6 +2,7 @@
 // and a hidden tab asks for nothing.
 
 import { redraw } from "./redraw.js";
+import { fetchWithSecret } from "./secret.js";
 
 /**
  * @typedef {object} Subscription
@@ -13,20 +14,11 @@ import { redraw } from "./redraw.js";
 
 /** Longer than `litek8s ui` waits for the cluster. It ends a request over a dead SSH tunnel. */
 const TIMEOUT_MS = 45_000;
+/** The pause before asking again for an answer that is being computed. */
+const PENDING_SECONDS = 0.1;
 
 /** @type {Map<string, Subscription>} */
 const subscriptions = new Map();
-
-/**
- * Moves the secret from the address into this tab's storage, which other ports of the host cannot read. The address is
- * then safe to show.
- */
-export function takeSecret() {
-  const secret = location.hash.match(/^#secret=([0-9a-f]+)$/)?.[1];
-  if (!secret) return;
-  sessionStorage.setItem("secret", secret);
-  history.replaceState(null, "", "/");
-}
 
 /**
  * The latest answer of a route.
@@ -77,6 +69,11 @@ export function dropUnused() {
   }
 }
 
+/** @param {Failure} failure */
+export function mayPass({ cause }) {
+  return cause === "unavailable" || cause === "disconnected";
+}
+
 /** @param {Subscription} subscription @param {() => string} url @param {number} seconds */
 async function poll(subscription, url, seconds) {
   while (!subscription.abort.signal.aborted) {
@@ -84,16 +81,17 @@ async function poll(subscription, url, seconds) {
       url(),
       AbortSignal.any([subscription.abort.signal, AbortSignal.timeout(TIMEOUT_MS)]),
     );
+    /** @type {Failure | undefined} */
+    const failure = ok ? undefined : JSON.parse(text);
+    const isPending = failure?.cause === "pending";
     if (text !== subscription.text) {
-      const body = JSON.parse(text);
-      const mayPass = ["unavailable", "disconnected"].includes(body.cause);
-      subscription.answer = ok
-        ? { data: body }
-        : { failure: body, data: mayPass ? subscription.answer.data : undefined };
+      const kept = failure && mayPass(failure) ? subscription.answer.data : undefined;
+      subscription.answer = ok ? { data: JSON.parse(text) } : isPending ? {} : { failure, data: kept };
       subscription.text = text;
       redraw();
     }
-    await new Promise((resume) => setTimeout(resume, (ok ? seconds : Math.min(seconds, 10)) * 1000));
+    const pause = ok ? seconds : isPending ? PENDING_SECONDS : Math.min(seconds, 10);
+    await new Promise((resume) => setTimeout(resume, pause * 1000));
     // A hidden tab gets no frames.
     await new Promise(requestAnimationFrame);
   }
@@ -102,8 +100,7 @@ async function poll(subscription, url, seconds) {
 /** @param {string} url @param {AbortSignal} signal @returns {Promise<{ ok: boolean, text: string }>} `text` is JSON. */
 async function request(url, signal) {
   try {
-    const headers = { authorization: `Bearer ${sessionStorage.getItem("secret")}` };
-    const response = await fetch(url, { headers, signal, credentials: "omit" });
+    const response = await fetchWithSecret(url, signal);
     const text = await response.text();
     JSON.parse(text);
     return { ok: response.ok, text };

@@ -2,72 +2,96 @@
 
 import { use } from "./api.js";
 import { commands } from "./commands.js";
+import { details } from "./details.js";
 import { h } from "./dom.js";
-import { SEVERITY_TONES, findingList } from "./findings.js";
-import { counted } from "./format.js";
+import { CHECKING, SEVERITY_TONES, findingList, problemsFirst, verdict } from "./findings.js";
+import { cut, noneFiltered, notices, unknown, when } from "./knowledge.js";
+import { titleLink } from "./links.js";
 import { manifest } from "./manifest.js";
-import { block, card, closeLink, empty, field, missing, notices, pill, table, when } from "./parts.js";
-import { changed, objectLink, parameter } from "./route.js";
+import { block, card, field, nameLink, pill } from "./parts.js";
+import { changed, parameter, passesFilter } from "./route.js";
+import { closeLink, selection } from "./selection.js";
+import { table } from "./table.js";
+import { objectPanel } from "./views/object.js";
 
-const MAX_ROWS = 300;
+const MAX_LINKS = 300;
 /** Deeper links are not indented further. */
 const MAX_DEPTH = 8;
 
 /**
  * @template {Row} T
- * @param {{ title: string, kinds: string[], columns: string[], note?: Child, details?: (row: T) => Child }} about
- * @param {T[]} all @param {Notice[]} gaps @param {(row: T) => Child[]} cells
+ * @typedef {object} Subject
+ * @property {string} id Of the table.
+ * @property {string} title
+ * @property {string[]} kinds Those that it needs, its own first.
+ * @property {import("./table.js").Column<T>[]} columns
+ * @property {Child} [note]
+ * @property {(row: T) => Child} summary What the view itself shows about an object.
+ * @property {(row: T) => import("./commands.js").Command[]} [commands]
  */
-export function chainTable({ title, kinds, columns, note, details }, all, gaps, cells) {
+
+/** @template {Row} T @param {Subject<T>} subject @param {T[]} all @param {Notice[]} gaps */
+export function chainTable(subject, all, gaps) {
   const id = (/** @type {Row} */ { kind, namespace, name }) => `${kind}/${namespace}/${name}`;
-  const shown = all.filter((one) => id(one).includes(parameter("filter")));
-  const selected = all.find((one) => id(one) === parameter("object"));
-  const row = (/** @type {T} */ one) => {
-    const href = changed({ object: one === selected ? "" : id(one) });
-    const link = { href, "aria-current": one === selected && "true" };
-    const name = h("a.name", link, h("span.muted", {}, `${one.namespace}/`), one.name);
-    const finding = one.severity && pill(SEVERITY_TONES[one.severity], one.reason);
-    return h(
-      "tr",
-      { key: id(one), class: one === selected && "selected", "data-kind": one.kind },
-      [name, finding, ...cells(one)].map((cell) => h("td", {}, cell)),
-    );
-  };
+  const [shown, chosen] = [all.filter((one) => passesFilter(id(one))), parameter("object")];
+  const selected = all.find((one) => id(one) === chosen);
+  /** @type {import("./table.js").Column<T>[]} */
+  const columns = [
+    {
+      title: "Name",
+      class: "names",
+      cell: (one) =>
+        nameLink(changed({ object: one === selected ? "" : id(one) }), one.namespace, one.name, one === selected),
+    },
+    { title: "Finding", cell: ({ kind, namespace, name }) => verdict(`${kind} ${namespace}/${name}`) },
+    ...subject.columns,
+  ];
+  const row = (/** @type {T} */ one) => ({
+    key: id(one),
+    class: one === selected && "selected",
+    "data-kind": one.kind,
+  });
   const list = card(
-    title,
+    subject.title,
     field("Filter", "filter", "oninput"),
-    shown.length
-      ? table(["Name", "Finding", ...columns], shown.slice(0, MAX_ROWS).map(row))
-      : empty(missing(gaps, kinds[0]) ?? "None."),
-    shown.length > MAX_ROWS && empty(`${shown.length - MAX_ROWS} more; use the filter.`),
-    note,
+    shown.length ? table(subject.id, columns, shown, row) : noneFiltered(gaps, subject.kinds[0], "None."),
+    subject.note,
   );
+  const [kind, namespace, name] = chosen.split("/");
+  const close = closeLink({ object: "" });
   return [
-    notices(gaps.filter(({ kind }) => kinds.includes(kind))),
-    h("div.split", { class: !selected && "single" }, list, selected && h("aside.selection", {}, panel(selected, details?.(selected)))),
+    notices(gaps, subject.kinds),
+    h(
+      "div.split",
+      { class: !chosen && "single" },
+      list,
+      chosen &&
+        selection(chosen, selected ? panel(subject, selected, close) : objectPanel(kind, namespace, name, close)),
+    ),
   ];
 }
 
-/** @param {Row} row @param {Child} details What the view itself shows about the object. */
-function panel({ kind, namespace, name }, details) {
-  const target = `${kind.toLowerCase()}/${name}`;
+/** @template {Row} T @param {Subject<T>} subject @param {T} row @param {Child} close */
+function panel(subject, row, close) {
+  const { kind, namespace, name } = row;
+  const answer = use("chain", 3, { namespace, target: `${kind.toLowerCase()}/${name}` });
+  const draw = (/** @type {Routes["chain"]} */ { findings, chain = [] }) => [
+    block("Findings", problemsFirst(findings)),
+    chain.length > 0 &&
+      block("Dependencies", h("ol.events.chain", {}, below(chain.slice(0, MAX_LINKS))), cut(chain.length - MAX_LINKS)),
+  ];
+  // A pod that an application calls may be what is wrong with it. Nothing elsewhere explains a volume.
+  const nearby = (kind !== "PersistentVolumeClaim" && answer.data?.nearby) || [];
   return card(
     name,
-    [h("span.muted", {}, `${kind} in ${namespace}`), closeLink({ object: "" })],
-    when(use("chain", 3, { namespace, target }), ({ findings, chain = [], nearby = [] }) => {
-      const unchecked = findings.filter(({ severity }) => severity === "unchecked");
-      const summary = h("summary", {}, `${counted(unchecked.length, "check")} could not be run`);
-      return [
-        findingList(findings.filter((one) => !unchecked.includes(one))),
-        block("Dependencies", h("ol.events.chain", {}, below(chain.slice(0, MAX_ROWS)))),
-        chain.length > MAX_ROWS && empty(`${chain.length - MAX_ROWS} more.`),
-        nearby.length > 0 && block("Elsewhere in the namespace", findingList(nearby)),
-        unchecked.length > 0 && h("details.unchecked", {}, summary, findingList(unchecked)),
-      ];
-    }),
-    details,
+    [h("span.muted", {}, `${kind} in ${namespace}`), close],
+    subject.summary(row),
+    when(answer, draw, { ...CHECKING, absent: "This object has not been checked yet." }),
     manifest(kind, namespace, name),
-    commands(kind, namespace, name),
+    commands(kind, namespace, name, subject.commands?.(row)),
+    details(kind, namespace, name),
+    nearby.length > 0 &&
+      h("details.block", { key: "nearby" }, h("summary", {}, "Other findings in the namespace"), findingList(nearby)),
   );
 }
 
@@ -79,9 +103,8 @@ function below(chain, object, depth = 0) {
 
 /** @param {ChainLink} link @param {number} depth */
 function link({ object, severity }, depth) {
-  const [kind, key] = object.split(" ");
   const tone = severity ? SEVERITY_TONES[severity] : "good";
-  const name = h("a.name.grow", { href: objectLink(kind, key), title: object }, h("span.muted", {}, `${kind} `), key);
-  const line = h("div.line", {}, name, severity && severity !== "unchecked" && pill(tone, severity));
+  const state = severity === "unchecked" ? unknown("not checked") : severity && pill(tone, severity);
+  const line = h("div.line", {}, h("span.grow", {}, titleLink(object)), state);
   return h("li", { key: object, class: tone, style: { "--depth": String(depth) } }, line);
 }

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { quantity } from "./format.js";
+import { objectLink } from "./links.js";
 import { banner } from "./parts.js";
 import { measured, redraw } from "./redraw.js";
 
@@ -28,15 +29,25 @@ function ticks(low, high) {
   return Array.from({ length: Math.max(2, Math.ceil(high / step) - first + 1) }, (_, index) => (first + index) * step);
 }
 
+/** The kinds that the values of labels name. @type {Map<string, string>} */
+const KINDS = new Map(
+  Object.entries({ node: "Node", peer: "Node", pod: "Pod", persistentvolumeclaim: "PersistentVolumeClaim" }),
+);
+
 /** Each series' name: the labels in which it differs from the others. @param {RangeSeries[]} all */
 function names(all) {
   const differs = (/** @type {string} */ label) =>
     all.length === 1 || all.some(({ metric }) => metric[label] !== all[0].metric[label]);
-  const name = (/** @type {Labels} */ labels) =>
-    Object.entries(labels)
-      .filter(([label]) => differs(label))
-      .map(([label, value]) => (label === "__name__" ? value : `${label}=${value}`));
-  return all.map(({ metric }) => name(metric).join("  ") || "value");
+  /** @param {Labels} labels @param {string} label */
+  const part = (labels, label) => {
+    const [kind, value] = [KINDS.get(label), labels[label]];
+    const key = kind === "Node" ? value : labels.namespace && `${labels.namespace}/${value}`;
+    return [label !== "__name__" && `${label}=`, kind && key ? objectLink(kind, key, value) : value, " "];
+  };
+  return all.map(({ metric }) => {
+    const labels = Object.keys(metric).filter(differs);
+    return labels.length ? labels.map((label) => part(metric, label)) : "value";
+  });
 }
 
 /** @param {number} index */
@@ -58,7 +69,7 @@ export function chart(all, range) {
     return h(
       "li",
       props,
-      h("span.grow", { title: titles[index] }, titles[index]),
+      h("span.grow", {}, titles[index]),
       h("strong", {}, sample ? quantity(Number(sample[1].replace("Inf", "Infinity"))) : "–"),
     );
   };

@@ -42,6 +42,8 @@ export function render(parent, content) {
   let next = parent.firstChild;
   for (const { child, node } of wanted) {
     if (node === next) next = node.nextSibling;
+    // Unlike inserting, moving keeps the focus.
+    else if (node.isConnected && "moveBefore" in parent) parent.moveBefore(node, next);
     else parent.insertBefore(node, next);
     if (typeof child !== "string") update(/** @type {HTMLElement} */ (node), child);
     else if (node.nodeValue !== child) node.nodeValue = child;

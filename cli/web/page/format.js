@@ -13,6 +13,25 @@ export function quantity(value, unit = "") {
   return `${Number((value / 1000 ** power).toPrecision(3))}${unit ? " " : ""}${suffix}`;
 }
 
+/** In powers of 1024, like `df -h`. @param {number} bytes */
+export function size(bytes) {
+  const power = Math.max(0, Math.min(5, Math.floor(Math.log2(bytes) / 10)));
+  return `${Number((bytes / 1024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
+}
+
+/** Rounded down, like `kubectl top`. @param {number} bytes */
+export function mebibytes(bytes) {
+  return `${Math.floor(bytes / 2 ** 20)} MiB`;
+}
+
+/** The column `Use%` of `df`. @param {Space | undefined} space */
+export function usedPercent(space) {
+  const percent = Math.ceil(
+    (100 * (space?.usedBytes ?? NaN)) / ((space?.usedBytes ?? NaN) + (space?.availableBytes ?? NaN)),
+  );
+  return Number.isFinite(percent) ? percent : undefined;
+}
+
 /** @param {number} milliseconds */
 export function roundTrip(milliseconds) {
   return milliseconds < 1 ? "<1 ms" : `${Math.round(milliseconds)} ms`;

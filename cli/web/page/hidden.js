@@ -12,6 +12,11 @@ export function withHidden(text, label = "Show") {
   return text.split(PLACEHOLDER).map((part, index) => (index % 2 ? value(part, label) : part));
 }
 
+/** What a container has printed, after a message. @param {string} [placeholder] */
+export function printed(placeholder) {
+  return placeholder && [" ", withHidden(placeholder, "Show output")];
+}
+
 /** @param {string} id @param {string} label */
 function value(id, label) {
   const ask = () => use("value", 3600, { id });

@@ -1,14 +1,18 @@
 // The frame of the page: the bar, the choice of the view, and the loop that draws.
 
-import { dropUnused, takeSecret, use } from "./api.js";
+import { dropUnused } from "./api.js";
 import { h, render } from "./dom.js";
+import { clusterAnswer, loading, outage } from "./knowledge.js";
 import { banner, empty } from "./parts.js";
 import { onRedraw, redraw } from "./redraw.js";
 import { currentView, to } from "./route.js";
+import { takeSecret } from "./secret.js";
+import { closeOnEscape, restoreFocus } from "./selection.js";
 import { doctorView } from "./views/doctor.js";
 import { meshView } from "./views/mesh.js";
 import { networkView } from "./views/network.js";
 import { nodesView } from "./views/nodes.js";
+import { objectView } from "./views/object.js";
 import { policyView } from "./views/policy.js";
 import { queryView } from "./views/query.js";
 import { searchField, searchView } from "./views/search.js";
@@ -30,23 +34,25 @@ const VIEWS = [
   { name: "doctor", title: "Doctor", draw: doctorView },
   { name: "query", title: "Query", draw: queryView },
 ];
-/** It has a field in place of a tab. */
-const SEARCH = { name: "search", title: "Search", draw: searchView };
+/** These have no tab. */
+const OTHER_VIEWS = [
+  { name: "search", title: "Search", draw: searchView },
+  { name: "object", title: "Object", draw: objectView },
+];
 
 function switchTheme() {
   const root = document.documentElement;
   const dark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
   root.dataset.theme = dark ? "light" : "dark";
-  sessionStorage.setItem("theme", root.dataset.theme);
+  localStorage.setItem("theme", root.dataset.theme);
 }
 
 /** @param {Answer<Cluster>} answer @returns {[Tone, string]} */
 function liveness({ data, failure }) {
   if (failure) return ["bad", "Disconnected"];
-  if (!data || data.notices.some(({ state }) => state === "loading")) return ["idle", "Connecting"];
-  return data.notices.some(({ state }) => state === "stale" || state === "failed")
-    ? ["bad", "Stale"]
-    : ["good", "Live"];
+  const has = (/** @type {Notice["state"]} */ wanted) => data?.notices.some(({ state }) => state === wanted);
+  if (outage() || has("failed")) return ["bad", "Stale"];
+  return !data || has("loading") ? ["idle", "Connecting"] : ["good", "Live"];
 }
 
 /** @param {Answer<Cluster>} answer @param {string} current */
@@ -80,32 +86,37 @@ function bar(answer, current) {
 }
 
 function page() {
-  const answer = use("cluster", 1);
-  const view = [...VIEWS, SEARCH].find(({ name }) => name === currentView()) ?? VIEWS[0];
+  const answer = clusterAnswer();
+  const view = [...VIEWS, ...OTHER_VIEWS].find(({ name }) => name === currentView()) ?? VIEWS[0];
   document.title = [view.title, answer.data?.target.context, "litek8s"].filter(Boolean).join(" · ");
   const content =
     answer.failure?.cause === "unauthenticated"
       ? h(
           "div.locked",
           {},
-          h("h2", {}, "This tab is not authorized"),
+          h("h2", {}, "This browser is not authorized"),
           empty("Open the full address that litek8s ui printed. It contains a secret that changes with every run."),
         )
       : [
-          answer.failure && banner("bad", `${answer.failure.message}; this is the last known state.`),
-          answer.data ? view.draw(answer.data) : !answer.failure && empty("Loading…"),
+          outage() && banner("bad", answer.data ? outage() : answer.failure?.message),
+          answer.data ? view.draw(answer.data) : !answer.failure && loading(),
         ];
-  return [bar(answer, view.name), h("main", { key: view.name, "data-view": view.name }, content)];
+  return [
+    bar(answer, view.name),
+    h("main", { key: view.name, class: outage() && "stale", "data-view": view.name }, content),
+  ];
 }
 
 const root = /** @type {HTMLElement} */ (document.getElementById("page"));
-document.documentElement.dataset.theme = sessionStorage.getItem("theme") ?? "";
+document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
 onRedraw(() => {
   takeSecret();
   render(root, page());
+  restoreFocus();
   dropUnused();
 });
 addEventListener("hashchange", redraw);
+addEventListener("keydown", closeOnEscape);
 // Ages change without new data.
 setInterval(redraw, 1000);
 takeSecret();

@@ -3,7 +3,7 @@
 import { use } from "./api.js";
 import { h } from "./dom.js";
 import { withHidden } from "./hidden.js";
-import { when } from "./parts.js";
+import { when } from "./knowledge.js";
 import { change, parameter } from "./route.js";
 
 /** @param {string} kind @param {string} namespace @param {string} name */

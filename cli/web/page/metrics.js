@@ -10,7 +10,7 @@ export const NO_METRICS =
  * @param {string} query @param {...string} labels
  * @returns {{ values: Map<string, number>, failure?: Failure }}
  */
-export function instant(query, ...labels) {
+function instant(query, ...labels) {
   const { data, failure } = use("query", 5, { query });
   const result = failure ? [] : (data?.data.result ?? []);
   const values = new Map(

@@ -4,9 +4,15 @@ import { redraw } from "./redraw.js";
 
 /** @typedef {Record<string, string | undefined>} Changes An empty or undefined value removes the parameter. */
 
+let parsed = { hash: "", view: "", parameters: /** @type {Record<string, string>} */ ({}) };
+
 function split() {
-  const [, view = "", query = ""] = location.hash.match(/^#\/([a-z]*)\??(.*)$/) ?? [];
-  return { view, parameters: Object.fromEntries(new URLSearchParams(query)) };
+  const { hash } = location;
+  if (hash !== parsed.hash) {
+    const [, view = "", query = ""] = hash.match(/^#\/([a-z]*)\??(.*)$/) ?? [];
+    parsed = { hash, view, parameters: Object.fromEntries(new URLSearchParams(query)) };
+  }
+  return parsed;
 }
 
 export function currentView() {
@@ -16,6 +22,12 @@ export function currentView() {
 /** @param {string} name @returns {string} Empty if it is not set. */
 export function parameter(name) {
   return split().parameters[name] ?? "";
+}
+
+/** Whether some of the texts have the parameter `filter`. @param {...string} texts */
+export function passesFilter(...texts) {
+  const wanted = parameter("filter").trim().toLowerCase();
+  return texts.some((text) => text.toLowerCase().includes(wanted));
 }
 
 /** The only source of `href` attributes. @param {string} view @param {Changes} parameters */
@@ -35,32 +47,4 @@ export function changed(changes) {
 export function change(changes) {
   history.replaceState(null, "", changed(changes));
   redraw();
-}
-
-/** The view of an object, if any. @param {string} kind @param {string} key `namespace/name`, or only a name. */
-export function objectLink(kind, key) {
-  const [namespace, name] = key.split("/");
-  switch (kind) {
-    case "Node":
-      return to("mesh", { node: key });
-    case "Ingress":
-    case "Service":
-      return to("services", { object: `${kind}/${key}` });
-    case "PersistentVolumeClaim":
-      return to("volumes", { object: `${kind}/${key}` });
-    case "PersistentVolume":
-      return to("volumes");
-    case "NetworkPolicy":
-    case "ClusterNetworkPolicy":
-      return to("policy", { namespace: name && namespace });
-    case "HorizontalPodAutoscaler":
-    case "Secret":
-      return undefined;
-    case "VipAddress":
-      return to("vips");
-    case "Pod":
-      return to("workloads", { namespace, pod: name });
-    default:
-      return name ? to("workloads", { workload: `${kind}/${key}` }) : to("network");
-  }
 }

@@ -11,13 +11,18 @@ mod api;
 mod assets;
 mod browser;
 mod connect;
+mod disks;
+mod findings;
 mod guard;
 mod hidden;
+mod log;
 mod log_search;
 mod manifest;
 mod memo;
+mod pulse;
 mod reply;
 mod server;
+mod usage;
 mod view;
 mod watch;
 
@@ -77,8 +82,9 @@ pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, 
         let _launch_file = if options.no_open { None } else { browser::open(&url) };
 
         let objects = watch::Shared::default();
-        let _watches = watch::start(&client, &target.namespace, &objects);
-        server::serve(listener, secret, Arc::new(Api::new(client, target, objects)), shutdown).await;
+        let mut tasks = watch::start(&client, &target.namespace, &objects);
+        let pulse = pulse::start(client.clone(), &target.namespace, &mut tasks);
+        server::serve(listener, secret, Arc::new(Api::new(client, target, objects, pulse)), shutdown).await;
         Ok(())
     })
 }

@@ -5,28 +5,43 @@ use serde_json::Value;
 use crate::hidden::Hidden;
 use crate::reply::{Cause, Failure};
 
-/// The kinds that the page shows, with their API paths. Secrets and ConfigMaps are not among them.
-const KINDS: [(&str, &str, &str); 11] = [
-    ("Node", "api/v1", "nodes"),
-    ("Pod", "api/v1", "pods"),
-    ("Service", "api/v1", "services"),
-    ("PersistentVolumeClaim", "api/v1", "persistentvolumeclaims"),
-    ("Deployment", "apis/apps/v1", "deployments"),
-    ("ReplicaSet", "apis/apps/v1", "replicasets"),
-    ("StatefulSet", "apis/apps/v1", "statefulsets"),
-    ("DaemonSet", "apis/apps/v1", "daemonsets"),
-    ("Job", "apis/batch/v1", "jobs"),
-    ("CronJob", "apis/batch/v1", "cronjobs"),
-    ("Ingress", "apis/networking.k8s.io/v1", "ingresses"),
+/// The kinds whose YAML the page shows, with their APIs and resources. Secrets and ConfigMaps are not among them.
+const NAMESPACED: [[&str; 3]; 13] = [
+    ["Pod", "api/v1", "pods"],
+    ["Service", "api/v1", "services"],
+    ["PersistentVolumeClaim", "api/v1", "persistentvolumeclaims"],
+    ["Deployment", "apis/apps/v1", "deployments"],
+    ["ReplicaSet", "apis/apps/v1", "replicasets"],
+    ["StatefulSet", "apis/apps/v1", "statefulsets"],
+    ["DaemonSet", "apis/apps/v1", "daemonsets"],
+    ["Job", "apis/batch/v1", "jobs"],
+    ["CronJob", "apis/batch/v1", "cronjobs"],
+    ["HorizontalPodAutoscaler", "apis/autoscaling/v2", "horizontalpodautoscalers"],
+    ["Ingress", "apis/networking.k8s.io/v1", "ingresses"],
+    ["NetworkPolicy", "apis/networking.k8s.io/v1", "networkpolicies"],
+    ["VipAddress", "apis/netwrangler.dev/v1", "vipaddresses"],
+];
+const GLOBAL: [[&str; 3]; 9] = [
+    ["Node", "api/v1", "nodes"],
+    ["Namespace", "api/v1", "namespaces"],
+    ["PersistentVolume", "api/v1", "persistentvolumes"],
+    ["StorageClass", "apis/storage.k8s.io/v1", "storageclasses"],
+    ["ClusterNetworkPolicy", "apis/policy.networking.k8s.io/v1alpha2", "clusternetworkpolicies"],
+    ["VipNetwork", "apis/netwrangler.dev/v1", "vipnetworks"],
+    ["VipGateway", "apis/netwrangler.dev/v1", "vipgateways"],
+    ["BgpPeer", "apis/netwrangler.dev/v1", "bgppeers"],
+    ["MeshPeer", "apis/litek8s.dev/v1", "meshpeers"],
 ];
 /// It repeats the whole object as one string.
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The fields of these kinds in which people or programs write free text, wherever they are. The other strings are names,
 /// references, addresses, quantities and Kubernetes' own words.
-const LITERALS: [&str; 7] = [
+const LITERALS: [&str; 9] = [
     "annotations",
     "userAnnotations",
     "volumeAttributes",
+    "mountOptions",
+    "parameters",
     "command",
     "args",
     // Of a variable, a header, a sysctl or an option.
@@ -40,17 +55,21 @@ const NESTED_LITERALS: [[&str; 2]; 4] =
 /// Their values have the syntax of labels, and objects are selected by them.
 const LABELS: [&str; 6] = ["labels", "matchLabels", "nodeSelector", "selector", "taints", "tolerations"];
 
-pub(crate) fn path(kind: &str, namespace: &str, name: &str) -> Result<String, Failure> {
-    let known = KINDS.iter().find(|(known, ..)| *known == kind);
-    let (_, api, plural) =
-        known.ok_or_else(|| Failure::new(Cause::Invalid, format!("the page does not show a {kind}")))?;
-    if !litek8s_command::is_name(name) || kind != "Node" && !litek8s_command::is_name(namespace) {
-        return Err(Failure::new(
-            Cause::Invalid,
-            format!("{namespace:?} and {name:?} do not name an object"),
-        ));
-    }
-    let scope = if kind == "Node" { String::new() } else { format!("/namespaces/{namespace}") };
+/// Whether the page shows the YAML of this kind. Its name in lower case then names it for `kubectl` too.
+pub(crate) fn is_shown(kind: &str) -> bool {
+    NAMESPACED.iter().chain(&GLOBAL).any(|[known, ..]| *known == kind)
+}
+
+pub(crate) fn path([kind, namespace, name]: [&str; 3]) -> Result<String, Failure> {
+    let (kinds, scope) = match namespace {
+        "" => (&GLOBAL[..], String::new()),
+        _ => (&NAMESPACED[..], format!("/namespaces/{namespace}")),
+    };
+    let is_named =
+        litek8s_command::is_name(name) && (namespace.is_empty() || litek8s_command::is_name(namespace));
+    let known = kinds.iter().find(|[known, ..]| *known == kind && is_named);
+    let [_, api, plural] = known
+        .ok_or_else(|| Failure::new(Cause::Invalid, "the web UI does not show the YAML of this object"))?;
     Ok(format!("/{api}{scope}/{plural}/{name}"))
 }
 
@@ -108,6 +127,7 @@ mod tests {
             "livenessProbe": get, "lifecycle": {"preStop": {"exec": {"command": ["hunter2"]}}}});
         let metadata = json!({"labels": {"command": "serve"}, "annotations": {"note": "hunter2"}});
         let volumes = json!([{"csi": {"volumeAttributes": {"a": "hunter2"}}}, {"hostPath": {"path": "/srv"}},
+            {"mountOptions": ["password=hunter2"], "parameters": {"a": "hunter2"}},
             {"flexVolume": {"options": {"a": "hunter2"}}}, {"gitRepo": {"repository": "https://hunter2@git"}}]);
         let status = json!({"state": {"waiting": {"reason": "RunContainerError", "message": "hunter2"}},
             "lastState": {"terminated": {"message": "hunter2"}}});
@@ -133,11 +153,10 @@ mod tests {
 
     #[test]
     fn the_browser_reaches_only_the_listed_kinds() {
-        assert_eq!(path("Deployment", "a", "b").unwrap(), "/apis/apps/v1/namespaces/a/deployments/b");
-        assert_eq!(path("Node", "", "b").unwrap(), "/api/v1/nodes/b");
-        for [kind, namespace, name] in [["Secret", "a", "b"], ["Pod", "a", "../secrets/b"], ["Pod", "", "b"]]
-        {
-            assert_eq!(path(kind, namespace, name).unwrap_err().cause, Cause::Invalid);
+        assert_eq!(path(["Deployment", "a", "b"]).unwrap(), "/apis/apps/v1/namespaces/a/deployments/b");
+        assert_eq!(path(["Node", "", "b"]).unwrap(), "/api/v1/nodes/b");
+        for object in [["Secret", "a", "b"], ["Pod", "a", "../secrets/b"], ["Pod", "", "b"]] {
+            assert_eq!(path(object).unwrap_err().cause, Cause::Invalid);
         }
     }
 }

@@ -36,6 +36,8 @@ pub(crate) enum Cause {
     Invalid,
     /// The cluster did not answer, or with an error of its own.
     Unavailable,
+    /// The answer is being computed, and the page asks again.
+    Pending,
 }
 
 /// The body of a response that is not a success.
@@ -48,6 +50,10 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn new(cause: Cause, message: impl Display) -> Self {
         Self { cause, message: message.to_string() }
+    }
+
+    pub(crate) fn pending() -> Self {
+        Self::new(Cause::Pending, "the answer is not ready yet")
     }
 
     /// The error with its sources, in one line.
@@ -65,6 +71,7 @@ impl Failure {
             Cause::NotGet => StatusCode::METHOD_NOT_ALLOWED,
             Cause::Invalid => StatusCode::BAD_REQUEST,
             Cause::Unavailable => StatusCode::BAD_GATEWAY,
+            Cause::Pending => StatusCode::SERVICE_UNAVAILABLE,
         };
         response
     }

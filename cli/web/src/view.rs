@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::connect::Target;
 use crate::hidden::Hidden;
+use crate::pulse::Pulse;
 
 /// A kind of which a view lacks objects, or may have old ones.
 #[derive(Debug, PartialEq, Serialize)]
@@ -34,19 +35,21 @@ fn notices(kinds: impl IntoIterator<Item = (&'static str, Access)>) -> Vec<Notic
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterView {
     target: Target,
+    pulse: Pulse,
     nodes: Vec<nodes::NodeView>,
     /// The pairs of nodes in the mesh that are not known to be direct.
     links: Vec<MeshLink>,
     /// The direct pairs whose kind of path is known.
     paths: Vec<DirectPath>,
     vips: Vec<vips::Vip>,
-    vip_events: Vec<events::EventView>,
+    vip_events: events::Events,
     notices: Vec<Notice>,
 }
 
-pub(crate) fn cluster(objects: &Snapshot, target: &Target, hidden: &Hidden) -> ClusterView {
+pub(crate) fn cluster(objects: &Snapshot, target: &Target, pulse: Pulse, hidden: &Hidden) -> ClusterView {
     ClusterView {
         target: target.clone(),
+        pulse,
         nodes: nodes::nodes(objects),
         links: mesh_links(&objects.nodes, &objects.states),
         paths: direct_paths(&objects.nodes, &objects.states),
@@ -70,15 +73,36 @@ pub(crate) struct NetworkView {
     #[serde(flatten)]
     network: Network,
     public: PublicPorts,
+    notices: Vec<Notice>,
 }
 
 pub(crate) fn network(objects: &Snapshot) -> NetworkView {
-    NetworkView { network: Network::of(objects), public: PublicPorts::of(objects) }
+    let notices = network_notices(objects);
+    NetworkView { network: Network::of(objects), public: PublicPorts::of(objects), notices }
+}
+
+pub(crate) fn is_network_loading(objects: &Snapshot) -> bool {
+    network_notices(objects).iter().any(|notice| notice.access == Access::Loading)
+}
+
+fn network_notices(objects: &Snapshot) -> Vec<Notice> {
+    notices([
+        ("VipNetwork", objects.networks.access()),
+        ("VipAddress", objects.addresses.access()),
+        ("BgpPeer", objects.bgp_peers.access()),
+        ("VipGateway", objects.gateways.access()),
+        ("MeshPeer", objects.mesh_peers.access()),
+        ("Service", objects.services.access()),
+        ("Pod", objects.pods.access()),
+        ("Node", objects.nodes.access()),
+    ])
 }
 
 /// A complete listing of a JSON array.
 #[cfg(test)]
-fn listing<K: litek8s_client::Object>(objects: serde_json::Value) -> litek8s_doctor::inspect::Listed<K> {
+pub(crate) fn listing<K: litek8s_client::Object>(
+    objects: serde_json::Value,
+) -> litek8s_doctor::inspect::Listed<K> {
     serde_json::from_value::<Vec<K>>(objects).unwrap().into()
 }
 
@@ -100,7 +124,7 @@ mod tests {
         ));
         objects.addresses.update(Update::Listed(Access::Absent, Vec::new()));
         assert_eq!(
-            json!(cluster(&objects, &Target::default(), &Hidden::default()))["notices"],
+            json!(cluster(&objects, &Target::default(), Pulse::default(), &Hidden::default()))["notices"],
             json!([
                 {"kind": "Node", "state": "forbidden", "detail": "nodes is forbidden"},
                 {"kind": "VipAddress", "state": "absent"},

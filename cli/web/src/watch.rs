@@ -1,5 +1,6 @@
 //! One watch per kind. It works with whatever rights the user has: all namespaces or one, with or without `watch`.
 
+use std::any::TypeId;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,20 +9,27 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
-use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::api::ApiResource;
+use k8s_openapi::api::core::v1::{
+    Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service,
+};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
+use kube::Client;
+use kube::api::{ApiResource, DynamicObject};
+use kube::core::NamespaceResourceScope;
 use kube::runtime::watcher;
-use kube::{Client, Resource};
 use litek8s_client::{Selector, try_watcher};
-use litek8s_crds::VipAddress;
+use litek8s_crds::backup::BackupConfig;
 use litek8s_crds::policy::ClusterNetworkPolicy;
+use litek8s_crds::{BgpPeer, MeshPeer, VipAddress, VipConfig, VipGateway, VipGuard, VipNetwork};
 use litek8s_daemon::backoff::Retry;
 use litek8s_doctor::inspect::request::Failure;
 use litek8s_doctor::inspect::{Access, NodeStates, Snapshot, Update};
 use tokio::task::JoinSet;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
+
+use crate::manifest::LAST_APPLIED;
 
 /// How often a kind is tried again that is forbidden or absent, or listed if it may not be watched.
 const POLL: Duration = Duration::from_secs(10);
@@ -43,48 +51,54 @@ impl Shared {
     }
 }
 
-/// Updates the field of one kind.
-type Field = fn(&mut Snapshot, Update);
-
 struct Kind {
     resource: ApiResource,
     namespaced: bool,
-    field: Field,
+    /// Updates the kind's field.
+    update: fn(&mut Snapshot, Update),
+    /// Exchanges that field.
+    swap: fn(&mut Snapshot, &mut Snapshot),
 }
 
-fn namespaced<K: Resource<DynamicType = ()>>(field: Field) -> Kind {
-    Kind { resource: ApiResource::erase::<K>(&()), namespaced: true, field }
-}
-
-fn global<K: Resource<DynamicType = ()>>(field: Field) -> Kind {
-    Kind { namespaced: false, ..namespaced::<K>(field) }
-}
-
-/// The Leases are judged as of their last update: one that ages only because the watch has stalled shows nothing.
-fn update_leases(all: &mut Snapshot, update: Update) {
-    if matches!(update, Update::Listed(..) | Update::Applied(_)) {
-        all.now = Timestamp::now();
-    }
-    all.leases.update(update);
+macro_rules! kinds {
+    ($($field:ident: $kind:ty),* $(,)?) => {
+        [$(Kind {
+            resource: ApiResource::erase::<$kind>(&()),
+            namespaced: TypeId::of::<<$kind as kube::Resource>::Scope>() == TypeId::of::<NamespaceResourceScope>(),
+            update: |all, update| all.$field.update(update),
+            swap: |one, other| std::mem::swap(&mut one.$field, &mut other.$field),
+        }),*]
+    };
 }
 
 /// Fills `objects` until the result is dropped. `namespace` is the one to fall back to.
 pub(crate) fn start(client: &Client, namespace: &str, objects: &Shared) -> JoinSet<()> {
-    let kinds = [
-        global::<Node>(|all, update| all.nodes.update(update)),
-        global::<Namespace>(|all, update| all.namespaces.update(update)),
-        global::<ClusterNetworkPolicy>(|all, update| all.cluster_policies.update(update)),
-        namespaced::<Lease>(update_leases),
-        namespaced::<Pod>(|all, update| all.pods.update(update)),
-        namespaced::<Service>(|all, update| all.services.update(update)),
-        namespaced::<Event>(|all, update| all.events.update(update)),
-        namespaced::<VipAddress>(|all, update| all.addresses.update(update)),
-        namespaced::<NetworkPolicy>(|all, update| all.policies.update(update)),
-        namespaced::<Deployment>(|all, update| all.deployments.update(update)),
-        namespaced::<StatefulSet>(|all, update| all.stateful_sets.update(update)),
-        namespaced::<DaemonSet>(|all, update| all.daemon_sets.update(update)),
-        namespaced::<Job>(|all, update| all.jobs.update(update)),
-        namespaced::<CronJob>(|all, update| all.cron_jobs.update(update)),
+    let kinds = kinds![
+        nodes: Node,
+        leases: Lease,
+        namespaces: Namespace,
+        pods: Pod,
+        deployments: Deployment,
+        stateful_sets: StatefulSet,
+        daemon_sets: DaemonSet,
+        jobs: Job,
+        cron_jobs: CronJob,
+        services: Service,
+        slices: EndpointSlice,
+        ingresses: Ingress,
+        claims: PersistentVolumeClaim,
+        volumes: PersistentVolume,
+        backup_configs: BackupConfig,
+        policies: NetworkPolicy,
+        cluster_policies: ClusterNetworkPolicy,
+        addresses: VipAddress,
+        configs: VipConfig,
+        networks: VipNetwork,
+        gateways: VipGateway,
+        guards: VipGuard,
+        bgp_peers: BgpPeer,
+        mesh_peers: MeshPeer,
+        events: Event,
     ];
     let mut tasks = JoinSet::new();
     for kind in kinds {
@@ -147,18 +161,24 @@ impl Watch {
     /// Every error ends it, because only a new list shows that the cluster answers again.
     async fn follow(&self, selector: Selector, access: Access) -> Ending {
         let mut events = try_watcher(self.client.clone(), &self.kind.resource, selector);
-        let (mut list, mut is_listing) = (Vec::new(), true);
+        // A list is decoded as it arrives, because its untyped objects would take several times the memory.
+        let (mut listed, mut is_listing) = (Box::<Snapshot>::default(), true);
         // kube logs a warning for each refusal that is no Status. The page shows it once.
         let silent = tracing::Dispatch::new(NoSubscriber::default());
+        let Kind { update, swap, .. } = self.kind;
         while let Some(event) = events.next().with_subscriber(silent.clone()).await {
             match event {
-                Ok(watcher::Event::Init) => list.clear(),
-                Ok(watcher::Event::InitApply(object)) => list.push(object),
+                Ok(watcher::Event::Init) => update(&mut listed, Update::Listed(access.clone(), Vec::new())),
+                Ok(watcher::Event::InitApply(object)) => update(&mut listed, self.applied(object)),
                 Ok(watcher::Event::InitDone) => {
                     is_listing = false;
-                    self.send(Update::Listed(access.clone(), std::mem::take(&mut list)));
+                    self.renew(|all| swap(all, &mut listed));
+                    *listed = Snapshot::default();
                 }
-                Ok(watcher::Event::Apply(object)) => self.send(Update::Applied(Box::new(object))),
+                Ok(watcher::Event::Apply(object)) => {
+                    let applied = self.applied(object);
+                    self.renew(|all| update(all, applied));
+                }
                 Ok(watcher::Event::Delete(object)) => self.send(Update::Deleted(Box::new(object))),
                 Err(error) => return ending(error.into(), is_listing),
             }
@@ -166,8 +186,30 @@ impl Watch {
         Ending::Expired
     }
 
+    /// Leaves out the large parts that no view shows.
+    fn applied(&self, mut object: DynamicObject) -> Update {
+        if let Some(annotations) = &mut object.metadata.annotations {
+            annotations.remove(LAST_APPLIED);
+        }
+        if matches!(self.kind.resource.group.as_str(), "apps" | "batch")
+            && let Some(template) = object.data.pointer_mut("/spec/template")
+        {
+            *template = serde_json::json!({});
+        }
+        Update::Applied(Box::new(object))
+    }
+
+    fn renew(&self, change: impl FnOnce(&mut Snapshot)) {
+        let mut all = self.objects.lock();
+        // The Leases are judged as of their last update: one that ages only because the watch has stalled shows nothing.
+        if self.kind.resource.kind == "Lease" {
+            all.now = Timestamp::now();
+        }
+        change(&mut all);
+    }
+
     fn send(&self, update: Update) {
-        (self.kind.field)(&mut self.objects.lock(), update);
+        (self.kind.update)(&mut self.objects.lock(), update);
     }
 }
 

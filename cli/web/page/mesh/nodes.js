@@ -1,7 +1,7 @@
 // Draws the nodes of the mesh, and the VIPs beside them. A VIP is one element for its whole life, so it glides when it moves.
 
 import { h } from "../dom.js";
-import { findingsAbout } from "../findings.js";
+import { problemOf } from "../findings.js";
 import { counted, nat, roles, shortened } from "../format.js";
 import { changed } from "../route.js";
 import { xy } from "./layout.js";
@@ -72,8 +72,7 @@ export function drawNodes(nodes, layout, selected, point, groups) {
   return [...layout.places].map(([name, place]) => {
     const node = /** @type {ClusterNode} */ (byName.get(name));
     const group = groups.find((group) => group.node === name);
-    const hasFindings = findingsAbout(`Node ${node.name}`).length > 0;
-    const tone = !node.ready ? "bad" : group ? TONES[group.state] : hasFindings ? "warn" : "good";
+    const tone = !node.ready ? "bad" : group ? TONES[group.state] : problemOf(`Node ${name}`) ? "warn" : "good";
     const [enter, leave] = [() => point(name), () => point("")];
     const important = node.relay || tone !== "good" || name === selected;
     return h(

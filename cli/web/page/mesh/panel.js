@@ -1,13 +1,17 @@
 // The panel beside the picture: what needs attention, or everything about the selected node.
 
 import { use } from "../api.js";
-import { commands } from "../commands.js";
-import { manifest } from "../manifest.js";
+import { commands, kubectl } from "../commands.js";
+import { details } from "../details.js";
 import { h } from "../dom.js";
-import { diagnosis, findingList, findingsAbout } from "../findings.js";
+import { CHECKING, diagnosis, findingsAbout, problemsFirst } from "../findings.js";
 import { age, byName, counted, nat, quantity, roles, roundTrip } from "../format.js";
-import { banner, block, card, closeLink, details, empty, facts, missing, nodeLink, pill, when } from "../parts.js";
+import { none, when } from "../knowledge.js";
+import { linked, objectLink, objectLinks } from "../links.js";
+import { manifest } from "../manifest.js";
+import { banner, block, card, facts, pill } from "../parts.js";
 import { to } from "../route.js";
+import { table } from "../table.js";
 import { TONES, describe, endsAt, groupPairs, relaysOf } from "./pairs.js";
 
 /** @import { Group } from "./pairs.js" */
@@ -37,12 +41,12 @@ function vipItem({ address, services, node, reason, since, problem }) {
     h(
       "div.line",
       {},
-      h("code.address", {}, address),
-      h("span.grow", {}, "on ", nodeLink(node)),
+      objectLink("VIP", address, h("code.address", {}, address)),
+      h("span.grow", {}, "on ", objectLink("Node", node)),
       h("time", {}, age(since)),
     ),
-    h("p", {}, services.join(", "), reason && `: ${reason}`),
-    problem && h("p.problem", {}, problem),
+    h("p", {}, objectLinks("Service", services), reason && linked(`: ${reason}`, { kind: "Service" })),
+    problem && h("p.problem", {}, linked(problem)),
   );
 }
 
@@ -61,10 +65,10 @@ export function summaryPanel({ nodes, links, vips, notices }, isWide) {
       h(
         "div.line",
         {},
-        h("span.grow", {}, nodeLink(pair.a), " ↔ ", nodeLink(pair.b)),
-        pill(TONES[pair.state], describe(pair)),
+        h("span.grow", {}, objectLink("Node", pair.a), " ↔ ", objectLink("Node", pair.b)),
+        pill(TONES[pair.state], linked(describe(pair))),
       ),
-      h("p", {}, pair.why),
+      h("p", {}, linked(pair.why)),
     );
   const groupItem = (/** @type {Group} */ { node, state, pairs: own }) => {
     const cause = nodes.filter(({ name }) => name === node).map(nat);
@@ -72,8 +76,13 @@ export function summaryPanel({ nodes, links, vips, notices }, isWide) {
     return h(
       "li",
       { key: `${node}: ${state}` },
-      h("div.line", {}, h("span.grow", {}, nodeLink(node)), pill(TONES[state], `${own.length} pairs ${state}`)),
-      h("p", {}, [...cause, path].filter(Boolean).join("; ")),
+      h(
+        "div.line",
+        {},
+        h("span.grow", {}, objectLink("Node", node)),
+        pill(TONES[state], `${own.length} pairs ${state}`),
+      ),
+      h("p", {}, linked([...cause, path].filter(Boolean).join("; "))),
     );
   };
   const paths = STATES.flatMap((wanted) => [
@@ -85,10 +94,7 @@ export function summaryPanel({ nodes, links, vips, notices }, isWide) {
     card(
       "Needs attention",
       h("a.more", { href: to("doctor") }, "All findings"),
-      when(diagnosis(), ({ findings }) => [
-        findingList(findings.slice(0, limit)) || empty("No problems found."),
-        findings.length > limit && empty(`and ${counted(findings.length - limit, "more finding")}`),
-      ]),
+      when(diagnosis(), ({ findings }) => problemsFirst(findings, limit), CHECKING),
     ),
     paths.length > 0 && card("Paths that are not direct", null, firstItems(paths, "item")),
     card(
@@ -96,39 +102,51 @@ export function summaryPanel({ nodes, links, vips, notices }, isWide) {
       h("a.more", { href: to("vips") }, "All VIPs"),
       newest.length
         ? firstItems(newest.map(vipItem), "VIP")
-        : empty(missing(notices, "VipAddress") ?? "No VIP is assigned to a node."),
+        : none(notices, "VipAddress", "No VIP is assigned to a node."),
     ),
   ];
 }
 
-/** @param {ClusterNode} node @param {Cluster} cluster @param {Link[]} pairs @param {PairMetrics} metrics */
-export function nodePanel(node, cluster, pairs, metrics) {
+/** @param {ClusterNode} node @param {Cluster} cluster @param {Link[]} pairs @param {PairMetrics} metrics @param {Child} close */
+export function nodePanel(node, cluster, pairs, metrics, close) {
   const { name } = node;
   const own = pairs.filter((pair) => endsAt(pair, name));
   const vips = cluster.vips.filter((vip) => vip.node === name);
   const peerOf = (/** @type {Link} */ pair) => (pair.a === name ? pair.b : pair.a);
-  const row = (/** @type {Link} */ pair) => {
-    const peer = peerOf(pair);
-    const [time, traffic] = pair.state === "direct" ? [metrics.roundTrip(name, peer), metrics.traffic(name, peer)] : [];
-    return h(
-      "tr",
-      { key: peer, title: pair.why },
-      h("td", {}, nodeLink(peer)),
-      h("td", {}, pill(TONES[pair.state], describe(pair, name)), pair.label && h("div.muted", {}, pair.label)),
-      h("td.number", {}, time !== undefined && roundTrip(time)),
-      h("td.number", {}, traffic !== undefined && quantity(traffic, "B/s")),
-    );
+  /** @param {string} title @param {PairMetrics["traffic"]} measure @param {(value: number) => string} format */
+  const figure = (title, measure, format) => {
+    const number = (/** @type {Link} */ pair) => (pair.state === "direct" ? measure(name, peerOf(pair)) : undefined);
+    return {
+      title,
+      class: "number",
+      number,
+      cell: (/** @type {Link} */ pair) => [number(pair)].map((value) => value !== undefined && format(value)),
+    };
   };
+  /** @type {import("../table.js").Column<Link>[]} */
+  const columns = [
+    { title: "Node", class: "names", cell: (pair) => objectLink("Node", peerOf(pair)) },
+    {
+      title: "Path",
+      cell: (pair) => [
+        pill(TONES[pair.state], linked(describe(pair, name))),
+        pair.label && h("div.muted", {}, pair.label),
+      ],
+    },
+    figure("Latency", metrics.roundTrip, roundTrip),
+    figure("Traffic", metrics.traffic, (value) => quantity(value, "B/s")),
+  ];
   const exceptionsFirst = own.toSorted(
     (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state) || byName(peerOf(a), peerOf(b)),
   );
   return card(
     name,
-    [node.ready ? pill("good", "ready") : pill("bad", node.state), closeLink({ node: "" })],
-    findingList(findingsAbout(`Node ${name}`)) || (node.evidence && banner("bad", node.evidence)),
+    [node.ready ? pill("good", "ready") : pill("bad", node.state), close],
+    findingsAbout(`Node ${name}`, node.evidence && banner("bad", node.evidence)),
     facts([
       ["Roles", roles(node).join(", ")],
       ["Addresses", node.addresses.join("\n")],
+      ["In the mesh", node.meshAddresses.join("\n")],
       ["Pod networks", node.podNetworks.join("\n")],
       ["NAT", node.inMesh && `${nat(node) || "unknown"}: ${node.natMessage}`],
       ["Pods", node.pods !== null && h("a", { href: to("workloads", { node: name }) }, counted(node.pods, "pod"))],
@@ -136,9 +154,35 @@ export function nodePanel(node, cluster, pairs, metrics) {
     ]),
     vips.length > 0 && block("VIPs", firstItems(vips.map(vipItem), "VIP")),
     own.length > 0 &&
-      block("Other nodes", h("div.peers.scroll", {}, h("table", {}, h("tbody", {}, exceptionsFirst.map(row))))),
-    details(use("details", 2, { kind: "Node", name })),
+      block(
+        "Other nodes",
+        h(
+          "div.peers",
+          {},
+          table("peers", columns, exceptionsFirst, (pair) => ({ key: peerOf(pair), title: pair.why })),
+        ),
+      ),
+    details("Node", "", name),
     manifest("Node", "", name),
-    commands("Node", "", name),
+    commands("Node", "", name, [drain(name), ["End a drain", kubectl("", "uncordon", name)]]),
   );
+}
+
+/** It has the flags that lose data only if the node's pods need them, and names those pods. @param {string} node @returns {import("../commands.js").Command} */
+function drain(node) {
+  const workloads = use("workloads", 3).data?.workloads;
+  /** @param {(pod: Pod) => boolean} matches */
+  const keys = (matches) =>
+    (workloads ?? []).flatMap(({ kind, namespace, pods }) => {
+      const evicted =
+        kind === "DaemonSet" || kind === "Node" ? [] : pods.filter((pod) => pod.node === node && !pod.hasEnded);
+      return evicted.filter(matches).map(({ name }) => `${namespace}/${name}`);
+    });
+  const [unmanaged, withFiles] = [keys((pod) => !pod.controller), keys((pod) => pod.hasEmptyDir)];
+  const flags = [unmanaged.length ? "--force" : [], withFiles.length ? "--delete-emptydir-data" : []].flat();
+  const note = [
+    unmanaged.length > 0 && ["No controller recreates ", objectLinks("Pod", unmanaged), ". "],
+    withFiles.length > 0 && ["This erases the emptyDir volumes of ", objectLinks("Pod", withFiles), "."],
+  ];
+  return ["Drain", workloads && kubectl("", "drain", node, "--ignore-daemonsets", ...flags), flags.length > 0 && note];
 }

@@ -3,9 +3,10 @@
 import { use } from "../api.js";
 import { h } from "../dom.js";
 import { counted } from "../format.js";
+import { when } from "../knowledge.js";
+import { linked, objectLink } from "../links.js";
 import { NO_METRICS } from "../metrics.js";
-import { card, empty, pill, when } from "../parts.js";
-import { objectLink } from "../route.js";
+import { card, empty, pill } from "../parts.js";
 
 const MAX_ITEMS = 20;
 
@@ -13,28 +14,38 @@ const MAX_ITEMS = 20;
 export function drops(namespace) {
   const only = namespace && `{namespace=${JSON.stringify(namespace)}}`;
   const [dropped, audited] = ["dropped", "audited"].map((verdict) =>
-    use("query", 5, { query: `topk(${MAX_ITEMS}, litek8s_policy_${verdict}_packets_total${only} > 0)` }),
+    // One more shows whether the list is cut.
+    use("query", 5, { query: `topk(${MAX_ITEMS + 1}, litek8s_policy_${verdict}_packets_total${only} > 0)` }),
   );
-  const list = (/** @type {Routes["query"]} */ { data }) => {
-    const all = [...items(data.result, "bad", "dropped"), ...items(audited.data?.data.result ?? [], "accent", "audited")];
-    return all.length ? h("ul.items.drops", {}, all) : empty("No node has reported a dropped packet.");
+  /** @param {Routes["query"]} first @param {Routes["query"]} second */
+  const list = ({ data: { result: real } }, { data: { result: would } }) => {
+    const all = [...items(real, "bad", "dropped"), ...items(would, "accent", "audited")];
+    if (!all.length) return empty("No node has reported a dropped packet.");
+    return [
+      h("ul.items.drops", {}, all),
+      Math.max(real.length, would.length) > MAX_ITEMS &&
+        h("p.empty.cut", {}, `Only the ${MAX_ITEMS} highest counts are shown.`),
+      h("p.muted.scope", {}, "These include the probes that doctor and this page send to the ports of VIPs."),
+    ];
   };
-  return card("Observed drops", h("span.muted", {}, "in total"), when(dropped, list, NO_METRICS));
+  const both = when(dropped, (first) => when(audited, (second) => list(first, second)), { absent: NO_METRICS });
+  return card("Observed drops", h("span.muted", {}, "in total"), both);
 }
 
 /** @param {Routes["query"]["data"]["result"]} series @param {Tone} tone @param {string} verdict */
 function items(series, tone, verdict) {
-  return series.map(({ metric: { namespace, pod, direction, policy, node }, value }) =>
+  const highest = series.toSorted((a, b) => Number(b.value[1]) - Number(a.value[1])).slice(0, MAX_ITEMS);
+  return highest.map(({ metric: { namespace, pod, direction, policy, node }, value }) =>
     h(
       "li",
       {},
       h(
         "div.line",
         {},
-        h("a.name.grow", { href: objectLink("Pod", `${namespace}/${pod}`) }, `${namespace}/${pod}`),
+        h("span.grow", {}, objectLink("Pod", `${namespace}/${pod}`)),
         pill(tone, `${counted(Number(value[1]), "packet")} ${verdict}`),
       ),
-      h("p", {}, `${direction} on ${node}, by ${policy}`),
+      h("p", {}, linked(`${direction} on ${node}, by ${policy}`, { kind: "NetworkPolicy" })),
     ),
   );
 }

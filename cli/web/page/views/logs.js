@@ -2,16 +2,20 @@
 
 import { use } from "../api.js";
 import { h } from "../dom.js";
-import { age, withoutColours } from "../format.js";
-import { banner, choice, empty, when } from "../parts.js";
+import { age, counted, withoutColours } from "../format.js";
+import { when } from "../knowledge.js";
+import { linked } from "../links.js";
+import { banner, choice, empty } from "../parts.js";
 import { parameter } from "../route.js";
 
 const RUNS = [
-  ["false", "Current run"],
-  ["true", "Previous run"],
+  ["current", "Current run"],
+  ["previous", "Previous run"],
 ];
 /** @type {WeakSet<Element>} */
 const scrolledUp = new WeakSet();
+/** @type {WeakSet<Element>} */
+const revealed = new WeakSet();
 
 /** @param {Event & { target: Element }} event */
 function onscroll({ target }) {
@@ -22,46 +26,76 @@ function onscroll({ target }) {
 /** @param {Element} element */
 function follow(element) {
   if (!scrolledUp.has(element)) element.scrollTop = element.scrollHeight;
+  // A link to one run has led here.
+  if (parameter("run") && !revealed.has(element)) element.scrollIntoView({ block: "nearest" });
+  revealed.add(element);
 }
 
-/** @param {Crash} crash */
-function crashBanner({ container, exitCode, reason, finished, recovered }) {
-  const text = `${container} exited with code ${exitCode}`;
-  return banner(recovered ? "idle" : "bad", text, reason && ` (${reason})`, finished ? `, ${age(finished)} ago` : "");
+/** @param {Container} container */
+function endBanner({ name, ended }) {
+  if (!ended || (ended.exitCode === 0 && !ended.isCrash)) return null;
+  const { exitCode, reason, finished, isCrash } = ended;
+  const text = `${name} exited with code ${exitCode}`;
+  return banner(isCrash ? "bad" : "idle", text, reason && ` (${reason})`, finished ? `, ${age(finished)} ago` : "");
 }
 
-/** Unless the reader chooses another, it is the run that crashed. @param {string} namespace @param {Pod} pod */
+/** Unless the reader chooses another, it is the one that crashed. @param {Pod} pod @returns {Container | undefined} */
+export function chosenContainer({ containers }) {
+  return (
+    containers.find(({ name }) => name === parameter("container")) ??
+    containers.find(({ ended }) => ended?.isCrash) ??
+    containers.find(({ isRunning }) => isRunning) ??
+    containers[0]
+  );
+}
+
+/** The run `ended` is the last that has ended, which becomes the previous one when the container restarts. @param {Container} container */
+function showsPrevious({ ended, hasPrevious }) {
+  const run = parameter("run") || (ended?.isCrash ? "ended" : "current");
+  return run === "ended" ? Boolean(ended?.isPrevious) : run === "previous" && hasPrevious;
+}
+
+/** @param {string} namespace @param {Pod} pod */
 export function logs(namespace, pod) {
-  const names = pod.containers.map(({ name }) => name);
-  const down = pod.crashes.filter((crash) => !crash.recovered);
-  const container = names.includes(parameter("container")) ? parameter("container") : (down[0]?.container ?? names[0]);
-  const crashedBefore = down.some((crash) => crash.container === container && crash.previous);
-  const previous = (pod.restarts > 0 && parameter("previous")) || String(crashedBefore);
-  const answer = use("logs", 2, { namespace, pod: pod.name, container, previous });
+  const container = chosenContainer(pod);
+  if (!container) return null;
+  const previous = showsPrevious(container);
   const props = {
-    key: `${pod.name} ${container} ${previous}`,
+    key: `${pod.name} ${container.name} ${previous} ${parameter("run")}`,
     tabindex: 0,
     "aria-label": "Log",
     onscroll,
     after: follow,
   };
+  const draw = (/** @type {Routes["logs"]} */ { lines, hasOlder }) => [
+    lines.length ? h("pre.log", props, withoutColours(lines.join("\n"))) : empty("The log is empty."),
+    hasOlder && h("p.empty.cut", {}, `Only the last ${counted(lines.length, "line")} are shown.`),
+  ];
+  const content = () => {
+    if (pod.silentHost) return empty("The log cannot be read: ", linked(pod.silentHost), ".");
+    if (!container.isRunning && !container.ended) return empty("The container has not started.");
+    return when(
+      use("logs", 2, { namespace, pod: pod.name, container: container.name, previous: String(previous) }),
+      draw,
+    );
+  };
   return h(
     "section.block",
     { key: "logs" },
     h(
-      "div.line",
+      "div.line.wraps",
       {},
       h("h3.grow", {}, `Log of ${pod.name}`),
-      names.length > 1 &&
+      pod.containers.length > 1 &&
         choice(
           "Container",
           "container",
-          names.map((name) => [name]),
-          container,
+          pod.containers.map(({ name }) => [name]),
+          container.name,
         ),
-      pod.restarts > 0 && choice("Run", "previous", RUNS, previous),
+      container.hasPrevious && choice("Run", "run", RUNS, previous ? "previous" : "current"),
     ),
-    pod.crashes.map(crashBanner),
-    when(answer, (text) => (text ? h("pre.log", props, withoutColours(text)) : empty("The log is empty."))),
+    pod.containers.map(endBanner),
+    content(),
   );
 }

@@ -1,18 +1,20 @@
 // The overview: six figures, the picture of the mesh with its VIPs, and a panel beside it. What is broken gets the room.
 
-import { use } from "../api.js";
 import { h } from "../dom.js";
-import { diagnosis, findingsWith } from "../findings.js";
-import { counted } from "../format.js";
+import { countFindings } from "../findings.js";
+import { missing, none, notices } from "../knowledge.js";
 import { layout } from "../mesh/layout.js";
 import { MAX_DRAWN_PAIRS, drawLinks } from "../mesh/links.js";
 import { drawNodes, drawVips } from "../mesh/nodes.js";
-import { allPairs, countOf, groupPairs } from "../mesh/pairs.js";
+import { allPairs, groupPairs } from "../mesh/pairs.js";
 import { nodePanel, summaryPanel } from "../mesh/panel.js";
 import { NO_PAIR_METRICS, pairMetrics } from "../metrics.js";
-import { arrowKeys, empty, missing, notices } from "../parts.js";
+import { arrowKeys } from "../parts.js";
 import { measured, redraw } from "../redraw.js";
-import { parameter, to } from "../route.js";
+import { parameter } from "../route.js";
+import { closeLink, selection } from "../selection.js";
+import { objectPanel } from "./object.js";
+import { tiles } from "./tiles.js";
 
 /** @import { PairMetrics } from "../metrics.js" */
 
@@ -28,28 +30,27 @@ export function meshView(cluster) {
   const few = pairs.length <= MAX_DRAWN_PAIRS;
   const metrics = pairs.length && (few || selected) ? pairMetrics(few ? "" : selected) : NO_PAIR_METRICS;
   const isMeshWell = cluster.links.length === 0 && cluster.nodes.every(({ ready }) => ready);
-  const findingsLead = !node && isMeshWell && findingsWith(() => true).length > 0;
-  const network = [nodesTile(cluster), meshTile(cluster, pairs), vipsTile(cluster)];
+  const hasPicture = missing(cluster.notices, "Node") !== "Forbidden";
+  const findingsLead =
+    !node && (!hasPicture || (isMeshWell && countFindings(({ severity }) => severity !== "unchecked") > 0));
+  const [chosen, close] = [parameter("node"), closeLink({ node: "" })];
+  const panel = () => (node ? nodePanel(node, cluster, pairs, metrics, close) : objectPanel("Node", "", chosen, close));
+  const canvas = h("div.canvas", { after: size.observe }, picture(cluster, pairs, metrics, selected));
   return [
     notices(cluster.notices),
-    h("div.tiles", {}, doctorTile(), workloadsTile(), network, serversTile()),
+    tiles(cluster, pairs),
     h(
       "div.split",
-      { class: findingsLead && "findings-lead" },
-      h(
-        "section.card.mesh",
-        {},
-        h("div.canvas", { after: size.observe }, picture(cluster, pairs, metrics, selected)),
-        legend(pairs, metrics),
-      ),
-      h("aside", {}, node ? nodePanel(node, cluster, pairs, metrics) : summaryPanel(cluster, findingsLead)),
+      { class: hasPicture ? findingsLead && !chosen && "findings-lead" : "single" },
+      hasPicture && h("section.card.mesh", {}, canvas, legend(pairs, metrics)),
+      chosen ? selection(chosen, panel()) : h("aside", {}, summaryPanel(cluster, findingsLead)),
     ),
   ];
 }
 
 /** @param {Cluster} cluster @param {Link[]} pairs @param {PairMetrics} metrics @param {string} selected */
 function picture({ nodes, links, vips, notices }, pairs, metrics, selected) {
-  if (!nodes.length) return empty(missing(notices, "Node") ?? "No node has joined yet.");
+  if (!nodes.length) return none(notices, "Node", "No node has joined yet.");
   if (!size.width) return null;
   const plan = layout(
     nodes.map(({ name }) => name),
@@ -70,7 +71,7 @@ function picture({ nodes, links, vips, notices }, pairs, metrics, selected) {
       class: plan.detailed ? "detailed" : "compact",
       role: "group",
       "aria-label": "Nodes and the paths between them",
-      onkeydown: arrowKeys(1),
+      onkeydown: arrowKeys("a.node", 1),
     },
     drawLinks(pairs, plan, metrics, pointed || selected, down, groups),
     h("g.nodes", {}, drawNodes(nodes, plan, selected, point, groups)),
@@ -94,109 +95,4 @@ function legend(pairs, { failure }) {
     entry("address", "VIP"),
   ];
   return h("footer.legend", {}, h("ul", {}, entries), h("span.muted", {}, hint()));
-}
-
-/** @param {string} view @param {string} title @param {Tone} tone @param {Child} figure @param {Child} note */
-function tile(view, title, tone, figure, note) {
-  return h(
-    "a.tile",
-    { key: title, class: tone, href: to(view) },
-    h("span.title", {}, title),
-    h("strong", {}, figure),
-    h("span.note", {}, note),
-  );
-}
-
-/** @param {number} part @param {number} whole */
-function share(part, whole) {
-  return [part.toLocaleString("en"), h("small", {}, ` / ${whole.toLocaleString("en")}`)];
-}
-
-/** @param {Cluster} cluster */
-function nodesTile({ nodes, notices }) {
-  const ready = nodes.filter((node) => node.ready).length;
-  if (!nodes.length) return tile("nodes", "Nodes", "idle", "–", missing(notices, "Node") ?? "none");
-  const pods =
-    nodes[0].pods === null
-      ? ""
-      : `, ${counted(
-          nodes.reduce((sum, node) => sum + (node.pods ?? 0), 0),
-          "pod",
-        )}`;
-  return tile("nodes", "Nodes", ready === nodes.length ? "good" : "bad", share(ready, nodes.length), `ready${pods}`);
-}
-
-/** @param {Cluster} cluster @param {Link[]} pairs */
-function meshTile({ notices }, pairs) {
-  if (!pairs.length) return tile("mesh", "Mesh", "idle", "–", missing(notices, "Node") ?? "no pairs");
-  const [direct, relayed, broken] = [countOf(pairs, "direct"), countOf(pairs, "relayed"), countOf(pairs, "broken")];
-  const note = ["direct", relayed && `${relayed} relayed`, broken && `${broken} broken`].filter(Boolean).join(", ");
-  return tile(
-    "mesh",
-    "Mesh",
-    broken ? "bad" : relayed ? "warn" : direct === pairs.length ? "good" : "idle",
-    share(direct, pairs.length),
-    note,
-  );
-}
-
-/** @param {Cluster} cluster */
-function vipsTile({ vips, notices }) {
-  const { length } = findingsWith(({ area }) => area === "vips");
-  const found = length > 0 && counted(length, "finding");
-  if (!vips.length)
-    return tile("vips", "VIPs", found ? "warn" : "idle", "–", missing(notices, "VipAddress") ?? (found || "none"));
-  const ready = vips.filter((vip) => vip.ready).length;
-  const note = found ? `ready, ${found}` : `ready on ${counted(new Set(vips.map((vip) => vip.node)).size, "node")}`;
-  return tile("vips", "VIPs", ready === vips.length && !found ? "good" : "warn", share(ready, vips.length), note);
-}
-
-/** @param {Failure | undefined} failure */
-function whyNot(failure) {
-  if (!failure) return "Loading…";
-  return { forbidden: "Forbidden", notFound: "not litek8s servers" }[String(failure.cause)] ?? "no answer";
-}
-
-function serversTile() {
-  const { data, failure } = use("servers", 3);
-  if (failure || !data) return tile("nodes", "Servers", "idle", "–", whyNot(failure));
-  const live = data.servers.filter((server) => server.live).length;
-  const leader = data.servers.find((server) => server.role === "leader");
-  const tone = !leader ? "bad" : live === data.servers.length ? "good" : "warn";
-  return tile(
-    "nodes",
-    "Servers",
-    tone,
-    share(live, data.servers.length),
-    leader ? `live, ${leader.name} leads` : "live, no leader",
-  );
-}
-
-function workloadsTile() {
-  const { data, failure } = use("workloads", 5);
-  if (failure || !data) return tile("workloads", "Workloads", "idle", "–", whyNot(failure));
-  const all = data.workloads;
-  if (!all.length) return tile("workloads", "Workloads", "idle", "–", missing(data.notices, "Pod") ?? "none");
-  const found = new Set(
-    findingsWith(({ area }) => area === "runtime")
-      .flatMap((one) => [one, ...(one.effects ?? [])])
-      .map(({ object }) => object),
-  );
-  const { length } = all.filter(({ kind, namespace, name }) => found.has(`${kind} ${namespace}/${name}`));
-  if (!diagnosis().data) return tile("workloads", "Workloads", "idle", all.length, "in total");
-  return length
-    ? tile("workloads", "Workloads", "warn", share(all.length - length, all.length), `healthy, ${length} failing`)
-    : tile("workloads", "Workloads", "good", all.length, "none is failing");
-}
-
-function doctorTile() {
-  const { data, failure } = diagnosis();
-  if (failure || !data) return tile("doctor", "Doctor", "idle", "–", whyNot(failure));
-  const [errors, warnings, unchecked] = ["error", "warning", "unchecked"].map(
-    (kind) => data.findings.filter(({ severity }) => severity === kind).length,
-  );
-  const noun = (errors ? "error" : warnings ? "warning" : "finding") + ((errors || warnings) === 1 ? "" : "s");
-  const note = [noun, errors && warnings && counted(warnings, "warning"), unchecked && `${unchecked} unchecked`];
-  const tone = errors ? "bad" : warnings ? "warn" : unchecked ? "idle" : "good";
-  return tile("doctor", "Doctor", tone, errors || warnings, note.filter(Boolean).join(", "));
 }

@@ -1,9 +1,12 @@
 // How clients reach the cluster and how its pods reach out, in the words of `litek8s tree`.
 
 import { use } from "../api.js";
+import { withCommands } from "../commands.js";
 import { h } from "../dom.js";
 import { SEVERITY_TONES } from "../findings.js";
-import { banner, card, empty, pill, when, withCode } from "../parts.js";
+import { none, notices, when } from "../knowledge.js";
+import { linked, objectLink } from "../links.js";
+import { card, pill } from "../parts.js";
 import { publicPorts } from "./public-ports.js";
 
 /** The kinds, each with its title and with how to get one. */
@@ -16,13 +19,13 @@ const SECTIONS = [
 ];
 
 export function networkView() {
-  return when(use("network", 3), ({ servers, network, unread = [], public: offered }) => {
+  return when(use("network", 2), ({ servers, network, notices: gaps, public: offered }) => {
     const section = (/** @type {string[]} */ [kind, title, hint]) =>
-      card(title, null, list(network.filter((item) => item.kind === kind)) || empty(withCode(hint)));
+      card(title, null, list(network.filter((item) => item.kind === kind)) || none(gaps, kind, withCommands(hint)));
     return [
-      unread.map((why) => banner("warn", why)),
+      notices(gaps),
       h("div.network", {}, servers.length > 0 && card("Servers", null, list(servers)), SECTIONS.map(section)),
-      publicPorts(offered),
+      publicPorts(offered, gaps),
     ];
   });
 }
@@ -36,11 +39,11 @@ function list(items) {
       h(
         "div.line",
         {},
-        h("strong", { title: kind }, name),
-        h("span.muted.grow", {}, status),
+        h("strong", { title: kind }, objectLink(kind === "Session" ? "Node" : kind, name)),
+        h("span.muted.grow", {}, linked(status, { kind: "Service" })),
         severity && pill(SEVERITY_TONES[severity], severity),
       ),
-      problem && h("p.problem", {}, withCode(problem)),
+      problem && h("p.problem", {}, linked(problem)),
       list(owns),
     );
   return items.length > 0 && h("ul.items", {}, items.map(row));

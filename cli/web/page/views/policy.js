@@ -3,21 +3,11 @@
 import { use } from "../api.js";
 import { h } from "../dom.js";
 import { counted } from "../format.js";
-import {
-  arrowKeys,
-  banner,
-  card,
-  choice,
-  closeLink,
-  empty,
-  facts,
-  field,
-  missing,
-  notices,
-  pill,
-  when,
-} from "../parts.js";
-import { changed, parameter } from "../route.js";
+import { cut, missing, notices, when } from "../knowledge.js";
+import { linked, objectLink } from "../links.js";
+import { arrowKeys, banner, card, choice, empty, facts, field, pill } from "../parts.js";
+import { changed, parameter, to } from "../route.js";
+import { closeLink, selection } from "../selection.js";
 import { drops } from "./drops.js";
 
 /** @typedef {{ tone: Tone, sign: string, text: string }} Summary */
@@ -44,9 +34,22 @@ function id({ namespace, name }) {
   return namespace ? `${namespace}/${name}` : name;
 }
 
-/** @param {Endpoint} endpoint */
-function heading({ namespace, name }) {
-  return h("span", {}, namespace && h("span.muted", {}, `${namespace}/`), name);
+/** Unlike its name, this tells two workloads of different kinds apart. @param {Endpoint} endpoint */
+function key(endpoint) {
+  return [endpoint.kind, id(endpoint)].filter(Boolean).join("/");
+}
+
+/** @param {Endpoint} endpoint @param {Record<string, unknown>} props */
+function endpointLink(endpoint, props = {}) {
+  const { role, namespace, name } = endpoint;
+  if (role !== "workload") return name;
+  const href = to("workloads", { workload: key(endpoint) });
+  return h("a.object", { href, ...props }, h("span.muted", {}, `${namespace}/`), name);
+}
+
+/** The panel has the same links, so the keyboard passes these. @param {Endpoint} endpoint */
+function heading(endpoint) {
+  return h("span", { title: id(endpoint) }, endpointLink(endpoint, { tabindex: -1 }));
 }
 
 export function policyView() {
@@ -58,13 +61,15 @@ export function policyView() {
     field("Port, as 53/udp", "port", "onchange"),
     field("Outside address", "outside", "onchange"),
   ];
+  const pair = parameter("from") && `${parameter("from")} to ${parameter("to")}`;
+  const side = [answer.data && panel(answer.data), drops(namespace)];
   return [
     notices(answer.data?.notices ?? []),
     h(
       "div.split",
       {},
       card("Who may talk to whom", filters, when(answer, matrix)),
-      h("aside.selection", {}, answer.data && panel(answer.data), drops(namespace)),
+      pair ? selection(pair, side) : h("aside", {}, side),
     ),
   ];
 }
@@ -79,20 +84,22 @@ function matrix({ endpoints, verdicts, omitted, notices }) {
         (unknown ? "Some policies could not be read." : "No running pod uses the pod network."),
     );
   }
-  const isChosen = (/** @type {Endpoint} */ from, /** @type {Endpoint} */ to) =>
-    id(from) === parameter("from") && id(to) === parameter("to");
+  const keys = endpoints.map(key);
+  const [chosenRow, chosenColumn] = ["from", "to"].map((end) => keys.indexOf(parameter(end)));
+  const hasChoice = chosenRow >= 0 && chosenColumn >= 0;
   const cell = (/** @type {number} */ row, /** @type {number} */ column) => {
     const [from, to, ports] = [endpoints[row], endpoints[column], verdicts[row][column]];
     const { tone, sign, text } = ports.length ? summary(ports) : { tone: "none", sign: "", text: "does not apply" };
-    const label = `${id(from)} to ${id(to)}: ${text}`;
+    const label = `${id(from)} to ${id(to)}: ${text}${ports.length && to.omittedPorts ? ` on the first ${ports.length} ports` : ""}`;
+    const isChosen = row === chosenRow && column === chosenColumn;
     const props = {
       class: tone,
       title: label,
       "aria-label": label,
-      "aria-current": isChosen(from, to) && "true",
-      tabindex: row + column ? -1 : 0,
+      "aria-current": isChosen && "true",
+      tabindex: (hasChoice ? isChosen : row + column === 0) ? 0 : -1,
     };
-    return h("td", {}, h("a.cell", { ...props, href: changed({ from: id(from), to: id(to) }) }, sign));
+    return h("td", {}, h("a.cell", { ...props, href: changed({ from: keys[row], to: keys[column] }) }, sign));
   };
   // DNS opens no connections.
   const rows = endpoints.map(
@@ -112,6 +119,8 @@ function matrix({ endpoints, verdicts, omitted, notices }) {
     endpoints.map((to) => h("th", { scope: "col" }, heading(to))),
   );
   return [
+    notices.some(({ state }) => state !== "stale") &&
+      banner("warn", "Not all policies and objects are known, so a verdict may be wrong."),
     omitted > 0 &&
       banner(
         "warn",
@@ -122,7 +131,7 @@ function matrix({ endpoints, verdicts, omitted, notices }) {
       {},
       h(
         "table.matrix",
-        { class: endpoints.length > 16 && "dense", onkeydown: arrowKeys(endpoints.length) },
+        { class: endpoints.length > 16 && "dense", onkeydown: arrowKeys("a.cell", endpoints.length) },
         h("thead", {}, head),
         h("tbody", {}, rows),
       ),
@@ -137,7 +146,9 @@ function matrix({ endpoints, verdicts, omitted, notices }) {
 
 /** @param {Matrix} data */
 function panel({ endpoints, verdicts, reasons, policies }) {
-  const [row, column] = ["from", "to"].map((end) => endpoints.findIndex((endpoint) => id(endpoint) === parameter(end)));
+  const [row, column] = ["from", "to"].map((end) =>
+    endpoints.findIndex((endpoint) => key(endpoint) === parameter(end)),
+  );
   if (row < 0 || column < 0) {
     const about = `This shows the effect of ${counted(policies, "policy", "policies")} on one pod of each workload, on the ports that the destination declares. No packet is sent.`;
     return (
@@ -146,11 +157,22 @@ function panel({ endpoints, verdicts, reasons, policies }) {
     );
   }
   const end = (/** @type {Endpoint} */ endpoint) => [
-    id(endpoint),
-    h("p.muted", {}, endpoint.pod ? `pod ${endpoint.pod}` : endpoint.addresses[0]),
+    endpointLink(endpoint),
+    h(
+      "p.muted",
+      {},
+      endpoint.pod
+        ? ["pod ", objectLink("Pod", `${endpoint.namespace}/${endpoint.pod}`, endpoint.pod)]
+        : endpoint.addresses[0],
+    ),
   ];
   const side = (/** @type {string} */ name, /** @type {SideVerdict} */ { allowed, reason }) =>
-    h("p", { class: !allowed && "problem" }, h("strong", {}, `${name}: `), reasons[reason]);
+    h(
+      "p",
+      { class: !allowed && "problem" },
+      h("strong", {}, `${name}: `),
+      linked(reasons[reason], { kind: "NetworkPolicy" }),
+    );
   const item = (/** @type {PortVerdict} */ verdict) => {
     const { tone, text } = summary([verdict]);
     return h(
@@ -175,6 +197,7 @@ function panel({ endpoints, verdicts, reasons, policies }) {
       ports.length
         ? h("ul.items", {}, ports.map(item))
         : empty("Neither end is a pod, or the two ends have no IP family in common."),
+      cut(endpoints[column].omittedPorts, "Enter a port to check it."),
     ),
   );
 }

@@ -1,33 +1,46 @@
 // What the cluster offers on each public address, as `litek8s doctor` lists it.
 
 import { h } from "../dom.js";
-import { banner, card, empty, table } from "../parts.js";
+import { linked, titleLink } from "../links.js";
+import { banner, card, empty } from "../parts.js";
+import { table } from "../table.js";
 
-const COLUMNS = ["Address", "Port", "Offered as", "Asked for by", "Clients"];
-const MAX_ROWS = 300;
+/** @typedef {{ address: string, description: string, offer?: PublicPort }} PortRow */
 
-/** @param {PublicPorts} offered */
-export function publicPorts({ addresses, unread }) {
-  const rows = addresses.flatMap((address) => (address.ports.length ? address.ports : [null]).map((port, index) => ({ address, port, index })));
-  const row = (/** @type {typeof rows[0]} */ { address: { address, description }, port, index }) =>
-    h(
-      "tr",
-      { "data-address": address },
-      h("td", {}, index === 0 && [h("strong", {}, address), " ", h("span.muted", {}, description)]),
-      (port ? cells(port) : ["", "", "", ""]).map((cell) => h("td", {}, cell)),
-    );
+/** @type {import("../table.js").Column<PortRow>[]} */
+const COLUMNS = [
+  {
+    title: "Address",
+    class: "wrap",
+    cell: ({ address, description }) => [
+      h("strong", {}, address),
+      " ",
+      h("span.muted", {}, linked(description, { kind: "Service" })),
+    ],
+  },
+  { title: "Port", cell: ({ offer }) => offer && (offer.port ?? "all") },
+  { title: "Offered as", cell: ({ offer }) => offer?.kind },
+  { title: "Asked for by", class: "names", cell: ({ offer }) => offer && titleLink(offer.object) },
+  { title: "Clients", class: "wrap", cell: ({ offer }) => offer && linked(clients(offer)) },
+];
+
+/** @param {PublicPort} offer */
+function clients({ sourceRanges, note }) {
+  const ranges = sourceRanges && (sourceRanges.join(", ") || "none");
+  return [ranges, note].filter(Boolean).join("; ") || "all";
+}
+
+/** @param {PublicPorts} offered @param {Notice[]} gaps They are shown above, and say more than `unread`. */
+export function publicPorts({ addresses, unread }, gaps) {
+  const rows = addresses.flatMap(({ ports, ...place }) =>
+    ports.length ? ports.map((offer) => ({ ...place, offer })) : place,
+  );
+  const why = gaps.length ? "not all objects could be read" : [...new Set(unread)].join("; ");
   return card(
     "Ports on public addresses",
     h("span.muted", {}, "A firewall may close some of them."),
-    unread.map((why) => banner("warn", `This list is incomplete: ${why}`)),
-    rows.length > 0 && table(COLUMNS, rows.slice(0, MAX_ROWS).map(row)),
-    rows.length > MAX_ROWS && empty(`${rows.length - MAX_ROWS} more rows are not shown.`),
+    unread.length > 0 && banner("warn", `This list is incomplete: ${why}.`),
+    rows.length > 0 && table("ports", COLUMNS, rows, ({ address }) => ({ "data-address": address })),
     rows.length + unread.length === 0 && empty("No public address is known."),
   );
-}
-
-/** @param {PublicPort} offer */
-function cells({ port = "all", kind, object, sourceRanges, note }) {
-  const ranges = sourceRanges && (sourceRanges.join(", ") || "none");
-  return [port, kind, object, [ranges, note].filter(Boolean).join("; ") || "all"];
 }

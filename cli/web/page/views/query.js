@@ -3,8 +3,9 @@
 import { use } from "../api.js";
 import { chart } from "../chart.js";
 import { h } from "../dom.js";
+import { when } from "../knowledge.js";
 import { NO_METRICS } from "../metrics.js";
-import { banner, card, choice, empty, when } from "../parts.js";
+import { banner, card, choice, empty } from "../parts.js";
 import { change, changed, parameter } from "../route.js";
 
 const EXAMPLES = [
@@ -78,6 +79,6 @@ export function queryView() {
         h("a", { href: changed({ query: text }), "aria-current": text === query && "true" }, title),
       ),
     ),
-    when(answer, result, NO_METRICS),
+    when(answer, result, { absent: NO_METRICS }),
   );
 }

@@ -1,4 +1,4 @@
-//! Labels, annotations and Events of one node, pod or workload.
+//! Labels, annotations and Events of one object.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +7,20 @@ use kube::Resource;
 use litek8s_doctor::inspect::Snapshot;
 use serde::Serialize;
 
-use super::events::{EventView, newest};
+use super::events::{Events, newest};
 use super::{Notice, notices};
 use crate::hidden::Hidden;
-use crate::manifest::LAST_APPLIED;
+use crate::manifest::{self, LAST_APPLIED};
 
 #[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Details {
     labels: BTreeMap<String, String>,
     /// With placeholders for their values.
     annotations: BTreeMap<String, String>,
     /// For a workload, also those of its pods and ReplicaSets.
-    events: Vec<EventView>,
+    events: Events,
+    has_manifest: bool,
     notices: Vec<Notice>,
 }
 
@@ -32,6 +34,9 @@ pub(crate) fn details(objects: &Snapshot, [kind, namespace, name]: [&str; 3], hi
         "DaemonSet" => objects.daemon_sets.named(namespace, name).map(Resource::meta),
         "Job" => objects.jobs.named(namespace, name).map(Resource::meta),
         "CronJob" => objects.cron_jobs.named(namespace, name).map(Resource::meta),
+        "Service" => objects.services.named(namespace, name).map(Resource::meta),
+        "Ingress" => objects.ingresses.named(namespace, name).map(Resource::meta),
+        "PersistentVolumeClaim" => objects.claims.named(namespace, name).map(Resource::meta),
         _ => None,
     };
     let mut annotations = metadata.and_then(|metadata| metadata.annotations.clone()).unwrap_or_default();
@@ -60,6 +65,7 @@ pub(crate) fn details(objects: &Snapshot, [kind, namespace, name]: [&str; 3], hi
         labels: metadata.and_then(|metadata| metadata.labels.clone()).unwrap_or_default(),
         annotations,
         events: newest(objects, hidden, is_related),
+        has_manifest: manifest::is_shown(kind),
         notices: notices([("Event", objects.events.access())]),
     }
 }
@@ -94,8 +100,12 @@ mod tests {
         let annotations = found["annotations"].to_string();
         assert!(!annotations.contains("<b>") && !annotations.contains(LAST_APPLIED), "{annotations}");
         assert_eq!(hidden.first_in(&annotations).unwrap(), "<b>");
-        let about: Vec<_> =
-            found["events"].as_array().unwrap().iter().map(|event| event["object"].clone()).collect();
-        assert_eq!(about, ["StatefulSet db", "Pod db-0"]);
+        let about: Vec<_> = found["events"]["newest"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|event| event["object"].clone())
+            .collect();
+        assert_eq!(about, ["StatefulSet shop/db", "Pod shop/db-0"]);
     }
 }

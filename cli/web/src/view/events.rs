@@ -12,7 +12,14 @@ use crate::hidden::Hidden;
 const MAX_EVENTS: usize = 50;
 
 #[derive(Debug, Serialize)]
-pub(super) struct EventView {
+pub(super) struct Events {
+    newest: Vec<EventView>,
+    /// How many are left out.
+    older: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct EventView {
     /// When it last happened, in Unix seconds.
     time: i64,
     warning: bool,
@@ -21,19 +28,22 @@ pub(super) struct EventView {
     /// The placeholder for what a container has printed; empty if the Event quotes none.
     output: String,
     count: i32,
-    /// `Kind name`
+    /// As in findings: `Kind namespace/name`, or `Kind name`.
     object: String,
 }
 
-pub(super) fn newest(objects: &Snapshot, hidden: &Hidden, wanted: impl Fn(&Event) -> bool) -> Vec<EventView> {
+pub(super) fn newest(objects: &Snapshot, hidden: &Hidden, wanted: impl Fn(&Event) -> bool) -> Events {
     let mut events: Vec<&Event> = objects.events.sorted().filter(|event| wanted(event)).collect();
     events.sort_by_key(|event| Reverse(last_seen(event)));
-    events.into_iter().take(MAX_EVENTS).map(|event| view(event, hidden)).collect()
+    let newest = events.iter().take(MAX_EVENTS).map(|event| view(event, hidden)).collect();
+    Events { newest, older: events.len().saturating_sub(MAX_EVENTS) }
 }
 
 fn view(event: &Event, hidden: &Hidden) -> EventView {
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
     let Quotation { summary, output } = Quotation::of(event);
+    let about = &event.involved_object;
+    let scope = about.namespace.as_ref().filter(|it| !it.is_empty()).map(|it| format!("{it}/"));
     EventView {
         time: last_seen(event).map_or(0, jiff::Timestamp::as_second),
         warning: event.type_.as_deref() == Some("Warning"),
@@ -41,7 +51,7 @@ fn view(event: &Event, hidden: &Hidden) -> EventView {
         message: summary.to_owned(),
         output: hidden.hide(&text(&event.metadata.name), output),
         count: event.series.as_ref().and_then(|series| series.count).or(event.count).unwrap_or(1),
-        object: format!("{} {}", text(&event.involved_object.kind), text(&event.involved_object.name)),
+        object: format!("{} {}{}", text(&about.kind), text(&scope), text(&about.name)),
     }
 }
 
@@ -62,7 +72,7 @@ mod tests {
         ]));
         let found = newest(&objects, &Hidden::default(), |_| true);
         assert_eq!(
-            found.iter().map(|event| (event.time, event.count)).collect::<Vec<_>>(),
+            found.newest.iter().map(|event| (event.time, event.count)).collect::<Vec<_>>(),
             [(30, 7), (20, 2)]
         );
     }

@@ -1,19 +1,17 @@
-//! Ingresses, Services and claims, from the objects that `doctor` has read, each with its worst finding.
+//! Ingresses, Services and claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
-use litek8s_doctor::inspect::objects::{is_endpoint_ready, key, ports, service_of, title};
-use litek8s_doctor::inspect::{Finding, LastBackup, Severity, Snapshot, Standby};
-use litek8s_podspec::matches_node_selector;
+use litek8s_doctor::inspect::objects::{is_endpoint_ready, key, ports, service_of};
+use litek8s_doctor::inspect::{Access, LastBackup, Snapshot, Standby};
+use litek8s_podspec::{matches_node_selector, quantity};
+use litek8s_protocol::local_path;
 use serde::Serialize;
 
 use super::{Notice, notices};
-
-/// By the title of its object.
-type Worst<'a> = BTreeMap<&'a str, &'a Finding>;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Inventory {
@@ -28,8 +26,6 @@ struct Row<T> {
     kind: String,
     namespace: String,
     name: String,
-    severity: Option<Severity>,
-    reason: Option<String>,
     #[serde(flatten)]
     own: T,
 }
@@ -45,6 +41,8 @@ struct Entrance {
     type_: Option<String>,
     /// How many of a Service's endpoints are ready, and how many there are.
     endpoints: Option<[usize; 2]>,
+    /// The ports that `kubectl port-forward` can forward.
+    forwardable: Vec<i32>,
 }
 
 /// A PersistentVolume without a claim.
@@ -61,52 +59,44 @@ struct Volume {
 struct Claim {
     phase: Option<String>,
     class: Option<String>,
-    capacity: Option<String>,
+    /// In bytes.
+    capacity: Option<i64>,
     volume: Option<String>,
+    /// The node and the path of a `local-path` volume.
+    local: Option<[String; 2]>,
     /// Those that can mount it; none if all can.
     nodes: Vec<String>,
     backup: Option<LastBackup>,
     standby: Option<Standby>,
 }
 
-pub(crate) fn inventory(cluster: &Snapshot, findings: &[Finding]) -> Inventory {
-    let mut worst = Worst::new();
-    for finding in findings {
-        let known = worst.entry(finding.object.as_str()).or_insert(finding);
-        if finding.severity < known.severity {
-            *known = finding;
-        }
-    }
-    let ingresses = cluster.ingresses.iter().map(|one| row(one, ingress(one), &worst));
-    let endpoints = endpoints(cluster);
-    let services = cluster.services.iter().map(|one| {
-        let is_counted =
-            cluster.slices.complete().is_ok() && one.spec.iter().all(|spec| spec.external_name.is_none());
+pub(crate) fn inventory(cluster: &Snapshot) -> Inventory {
+    let ingresses = cluster.ingresses.sorted().map(|one| row(one, ingress(one)));
+    let (endpoints, slices) = (endpoints(cluster), cluster.slices.access());
+    let services = cluster.services.sorted().map(|one| {
+        let is_known = matches!(slices, Access::Complete | Access::Stale(_))
+            || slices == Access::Namespace(one.namespace().unwrap_or_default());
+        let is_counted = is_known && one.spec.iter().all(|spec| spec.external_name.is_none());
         let own = endpoints.get(&key(one)).map_or([0, 0], |sets| sets.each_ref().map(BTreeSet::len));
-        row(one, service(one, is_counted.then_some(own)), &worst)
+        row(one, service(one, is_counted.then_some(own)))
     });
     Inventory {
         entrances: ingresses.chain(services).collect(),
-        claims: cluster.claims.iter().map(|one| row(one, claim(cluster, one), &worst)).collect(),
-        unbound: cluster.volumes.iter().filter_map(|one| unbound(cluster, one)).collect(),
+        claims: cluster.claims.sorted().map(|one| row(one, claim(cluster, one))).collect(),
+        unbound: cluster.volumes.sorted().filter_map(|one| unbound(cluster, one)).collect(),
         notices: notices([
             ("Ingress", cluster.ingresses.access()),
             ("Service", cluster.services.access()),
+            ("EndpointSlice", cluster.slices.access()),
             ("PersistentVolumeClaim", cluster.claims.access()),
+            ("PersistentVolume", cluster.volumes.access()),
         ]),
     }
 }
 
-fn row<K: Resource<DynamicType = ()>, T>(object: &K, own: T, worst: &Worst<'_>) -> Row<T> {
-    let finding = worst.get(title(object).as_str());
-    Row {
-        kind: K::kind(&()).into_owned(),
-        namespace: object.namespace().unwrap_or_default(),
-        name: object.name_any(),
-        severity: finding.map(|finding| finding.severity),
-        reason: finding.map(|finding| finding.reason.clone()),
-        own,
-    }
+fn row<K: Resource<DynamicType = ()>, T>(object: &K, own: T) -> Row<T> {
+    let (kind, namespace) = (K::kind(&()).into_owned(), object.namespace().unwrap_or_default());
+    Row { kind, namespace, name: object.name_any(), own }
 }
 
 fn ingress(ingress: &Ingress) -> Entrance {
@@ -119,6 +109,7 @@ fn ingress(ingress: &Ingress) -> Entrance {
         ports: Vec::new(),
         type_: None,
         endpoints: None,
+        forwardable: Vec::new(),
     }
 }
 
@@ -144,6 +135,10 @@ fn service(service: &Service, endpoints: Option<[usize; 2]>) -> Entrance {
     let own = service.spec.iter().flat_map(|spec| {
         spec.external_ips.iter().chain(&spec.cluster_ips).flatten().chain(&spec.external_name)
     });
+    let has_pod = service.spec.iter().any(|spec| spec.selector.iter().any(|labels| !labels.is_empty()))
+        && endpoints.is_none_or(|[ready, _]| ready > 0);
+    let tcp = ports(service).filter(|port| has_pod && port.protocol.as_deref().is_none_or(|it| it == "TCP"));
+    let forwardable = tcp.map(|port| port.port).collect();
     let ports = ports(service).map(|port| {
         let node_port = port.node_port.map(|number| format!(":{number}")).unwrap_or_default();
         format!("{}{node_port}/{}", port.port, port.protocol.as_deref().unwrap_or("TCP"))
@@ -153,6 +148,7 @@ fn service(service: &Service, endpoints: Option<[usize; 2]>) -> Entrance {
         ports: ports.collect(),
         type_: service.spec.as_ref().and_then(|spec| spec.type_.clone()),
         endpoints,
+        forwardable,
     }
 }
 
@@ -182,8 +178,12 @@ fn claim(cluster: &Snapshot, claim: &PersistentVolumeClaim) -> Claim {
         nodes: volume.map(|volume| nodes(cluster, volume)).unwrap_or_default(),
         phase: status.and_then(|status| status.phase.clone()),
         class: spec.and_then(|spec| spec.storage_class_name.clone()),
-        capacity: status.and_then(|status| Some(status.capacity.as_ref()?.get("storage")?.0.clone())),
+        capacity: status.and_then(|status| status.capacity.as_ref()?.get("storage")).map(quantity::units),
         volume: spec.and_then(|spec| spec.volume_name.clone()),
+        local: volume.and_then(|volume| {
+            let path = &volume.spec.as_ref()?.local.as_ref()?.path;
+            Some([volume.annotations().get(local_path::NODE)?.clone(), path.clone()])
+        }),
         backup: cluster.last_backup(claim),
         standby: volume.and_then(|volume| Standby::of(volume, cluster.now)),
     }

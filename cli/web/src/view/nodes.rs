@@ -1,7 +1,9 @@
 //! Nodes, with their roles, their NAT and their state.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use litek8s_crds::{names, relays};
@@ -26,12 +28,14 @@ pub(super) struct NodeView {
     nat: &'static str,
     nat_message: &'static str,
     addresses: Vec<String>,
+    /// The first of each of its pod networks.
+    mesh_addresses: Vec<IpAddr>,
     pod_networks: Vec<String>,
     version: String,
     /// The pods that have not finished; `None` unless all pods are known.
     pods: Option<usize>,
-    /// Its capacity: processor cores, and bytes of memory.
-    cores: Option<i64>,
+    /// What is allocatable, which `kubectl top` compares the usage with. Memory is in bytes.
+    millicores: Option<i64>,
     memory: Option<i64>,
     /// What was observed of a node that is not ready.
     evidence: Option<String>,
@@ -53,7 +57,9 @@ fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
     let nat = nat(node);
     let (spec, info) =
         (node.spec.as_ref(), node.status.as_ref().and_then(|status| status.node_info.as_ref()));
-    let capacity = |resource: &str| node.status.as_ref()?.capacity.as_ref()?.get(resource);
+    let allocatable = |resource: &str| node.status.as_ref()?.allocatable.as_ref()?.get(resource);
+    let pod_networks = spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default();
+    let networks = pod_networks.iter().filter(|_| is_in_mesh(node)).filter_map(|it| it.parse::<IpNet>().ok());
     NodeView {
         name,
         ready: state == NodeState::Ready,
@@ -65,11 +71,12 @@ fn view(node: &Node, states: &NodeStates, pods: Option<usize>) -> NodeView {
         nat: nat.reason(),
         nat_message: nat.message(),
         addresses: node_addresses(node).iter().map(ToString::to_string).collect(),
-        pod_networks: spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default(),
+        mesh_addresses: networks.filter_map(|it| it.hosts().find(|host| *host != it.network())).collect(),
+        pod_networks,
         version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
         pods,
-        cores: capacity(CPU).map(quantity::units),
-        memory: capacity(MEMORY).map(quantity::units),
+        millicores: allocatable(CPU).map(quantity::millis),
+        memory: allocatable(MEMORY).map(quantity::units),
         evidence,
     }
 }

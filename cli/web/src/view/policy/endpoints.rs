@@ -31,8 +31,11 @@ enum Role {
 }
 
 #[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Endpoint {
     role: Role,
+    /// Empty unless it is a workload.
+    kind: String,
     namespace: String,
     name: String,
     /// The pod that stands for a workload.
@@ -41,6 +44,8 @@ pub(super) struct Endpoint {
     /// The ports that are judged when it is the destination.
     #[serde(skip)]
     pub(super) ports: Vec<Port>,
+    /// How many more ports it has.
+    omitted_ports: usize,
 }
 
 impl Endpoint {
@@ -77,10 +82,19 @@ pub(super) fn select(objects: &Snapshot, question: &Question) -> Selection {
         ..Selection::default()
     };
     let chosen = |own: Vec<Port>| question.port.map_or(own, |port| vec![port]);
-    for (Owner { namespace, name, .. }, pod) in workloads.into_iter().take(MAX_WORKLOADS) {
-        let (addresses, ports) = (pod_addresses(pod), chosen(ports(objects, pod)));
-        let endpoint =
-            Endpoint { role: Role::Workload, namespace, name, pod: Some(pod.name_any()), addresses, ports };
+    for (Owner { namespace, name, kind }, pod) in workloads.into_iter().take(MAX_WORKLOADS) {
+        let (addresses, mut ports) = (pod_addresses(pod), chosen(ports(objects, pod)));
+        let omitted_ports = ports.drain(ports.len().min(MAX_PORTS)..).len();
+        let endpoint = Endpoint {
+            role: Role::Workload,
+            kind,
+            namespace,
+            name,
+            pod: Some(pod.name_any()),
+            addresses,
+            ports,
+            omitted_ports,
+        };
         selection.endpoints.push(endpoint);
         selection.pods.push(pod.clone());
     }
@@ -91,7 +105,16 @@ pub(super) fn select(objects: &Snapshot, question: &Question) -> Selection {
     for (role, name, addresses, port) in others {
         if !addresses.is_empty() && !selection.pods.is_empty() {
             let (namespace, name, ports) = (String::new(), name.to_owned(), chosen(vec![port]));
-            selection.endpoints.push(Endpoint { role, namespace, name, pod: None, addresses, ports });
+            selection.endpoints.push(Endpoint {
+                role,
+                kind: String::new(),
+                namespace,
+                name,
+                pod: None,
+                addresses,
+                ports,
+                omitted_ports: 0,
+            });
         }
     }
     selection
@@ -119,5 +142,5 @@ fn ports(objects: &Snapshot, pod: &Pod) -> Vec<Port> {
             }
         }
     }
-    if found.is_empty() { vec![HTTP] } else { found.into_iter().take(MAX_PORTS).collect() }
+    if found.is_empty() { vec![HTTP] } else { found.into_iter().collect() }
 }
