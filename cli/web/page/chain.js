@@ -4,7 +4,7 @@ import { use } from "./api.js";
 import { commands } from "./commands.js";
 import { details } from "./details.js";
 import { h } from "./dom.js";
-import { CHECKING, SEVERITY_TONES, findingList, problemsFirst, verdict } from "./findings.js";
+import { CHECKING, SEVERITY_TONES, findingList, problemsFirst, uncheckedNote, verdict } from "./findings.js";
 import { cut, noneFiltered, notices, unknown, when } from "./knowledge.js";
 import { titleLink } from "./links.js";
 import { manifest } from "./manifest.js";
@@ -23,6 +23,7 @@ const MAX_DEPTH = 8;
  * @typedef {object} Subject
  * @property {string} id Of the table.
  * @property {string} title
+ * @property {string} area That of its findings.
  * @property {string[]} kinds Those that it needs, its own first.
  * @property {import("./table.js").Column<T>[]} columns
  * @property {Child} [note]
@@ -55,6 +56,7 @@ export function chainTable(subject, all, gaps) {
     subject.title,
     field("Filter", "filter", "oninput"),
     shown.length ? table(subject.id, columns, shown, row) : noneFiltered(gaps, subject.kinds[0], "None."),
+    shown.length > 0 && uncheckedNote(subject.area),
     subject.note,
   );
   const [kind, namespace, name] = chosen.split("/");

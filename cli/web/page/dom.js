@@ -64,6 +64,7 @@ function create(parent, child) {
 
 /** @param {HTMLElement} element @param {VNode} wanted */
 function update(element, wanted) {
+  if (described.get(element) === wanted) return;
   const before = described.get(element)?.props ?? {};
   described.set(element, wanted);
   for (const name of Object.keys({ ...before, ...wanted.props })) {

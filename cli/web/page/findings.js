@@ -34,6 +34,13 @@ export function verdict(object) {
   return problemOf(object) || ((!data?.answered || data.verdicts[object]) && unknown("not checked"));
 }
 
+/** Below a table of verdicts, in which an empty cell would otherwise mean that all is well. @param {string} area */
+export function uncheckedNote(area) {
+  const count = countFindings((one) => one.area === area && one.severity === "unchecked");
+  const link = h("a.object", { href: to("doctor") }, counted(count, "check"));
+  return count > 0 && h("p.muted.scope", {}, "There may be more findings, because ", link, " could not be run.");
+}
+
 /** How many findings there are, also beyond those that are listed. @param {(count: FindingCount) => boolean} matches */
 export function countFindings(matches) {
   return (

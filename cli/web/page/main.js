@@ -109,8 +109,11 @@ function page() {
 
 const root = /** @type {HTMLElement} */ (document.getElementById("page"));
 document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "";
+let drawnView = currentView();
 onRedraw(() => {
   takeSecret();
+  if (currentView() !== drawnView) scrollTo(0, 0);
+  drawnView = currentView();
   render(root, page());
   restoreFocus();
   dropUnused();

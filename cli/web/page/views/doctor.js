@@ -20,7 +20,7 @@ export function doctorView() {
           "span.title",
           {},
           TITLES[area] ?? area,
-          severity && `: ${severity === "unchecked" ? "not fully checked" : severity}`,
+          severity && h("span.detail", {}, `: ${severity === "unchecked" ? "not fully checked" : severity}`),
         ),
         h("span.summary", {}, withCommands(summary)),
       );
@@ -30,7 +30,7 @@ export function doctorView() {
       h("div.tiles.areas", {}, areas.map(tile)),
       card(
         "Findings",
-        h("span.muted", {}, `Checked ${age(time)} ago. The nodes send probes every 30 s while findings are shown.`),
+        h("span.muted", {}, `Checked ${age(time)} ago. Probes can be up to 30 s older.`),
         findingList(findings, 50) || empty("No problems found."),
       ),
     ];

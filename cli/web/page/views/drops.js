@@ -25,7 +25,7 @@ export function drops(namespace) {
       h("ul.items.drops", {}, all),
       Math.max(real.length, would.length) > MAX_ITEMS &&
         h("p.empty.cut", {}, `Only the ${MAX_ITEMS} highest counts are shown.`),
-      h("p.muted.scope", {}, "These include the probes that doctor and this page send to the ports of VIPs."),
+      h("p.muted.scope", {}, "The counts include the probes that nodes send to VIPs for doctor and for this page."),
     ];
   };
   const both = when(dropped, (first) => when(audited, (second) => list(first, second)), { absent: NO_METRICS });

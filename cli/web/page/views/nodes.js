@@ -29,14 +29,16 @@ export function nodesView(cluster) {
 
 /** @param {Server} server */
 function serverItem({ name, role, live, url, raftAddress }) {
+  // Without a quorum, the others still name their last leader.
+  const leads = role === "leader" && live;
   return h(
     "li.server",
-    { key: name, class: role === "leader" && "leader" },
+    { key: name, class: leads && "leader" },
     h(
       "div.line",
       {},
       h("strong.grow", {}, titleLink(name)),
-      pill(role === "leader" ? "accent" : "idle", role),
+      pill(leads ? "accent" : "idle", role === "leader" && !live ? "last leader" : role),
       live ? pill("good", "live") : pill("bad", "not live"),
     ),
     facts([

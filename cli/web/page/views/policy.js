@@ -44,7 +44,7 @@ function endpointLink(endpoint, props = {}) {
   const { role, namespace, name } = endpoint;
   if (role !== "workload") return name;
   const href = to("workloads", { workload: key(endpoint) });
-  return h("a.object", { href, ...props }, h("span.muted", {}, `${namespace}/`), name);
+  return h("a.object", { href, ...props }, h("span.muted", {}, `${namespace}/`), h("span", {}, name));
 }
 
 /** The panel has the same links, so the keyboard passes these. @param {Endpoint} endpoint */
@@ -68,10 +68,20 @@ export function policyView() {
     h(
       "div.split",
       {},
-      card("Who may talk to whom", filters, when(answer, matrix)),
+      card("Who may talk to whom", filters, when(answer, keptMatrix)),
       pair ? selection(pair, side) : h("aside", {}, side),
     ),
   ];
+}
+
+/** @type {{ data?: Matrix, hash?: string, drawing?: Child }} */
+let kept = {};
+
+/** The page is drawn every second, and the matrix can have 1,700 cells. @param {Matrix} data */
+function keptMatrix(data) {
+  const { hash } = location;
+  if (kept.data !== data || kept.hash !== hash) kept = { data, hash, drawing: matrix(data) };
+  return kept.drawing;
 }
 
 /** @param {Matrix} data */

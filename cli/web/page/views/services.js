@@ -22,6 +22,7 @@ export function servicesView() {
     /** @type {import("../chain.js").Subject<Entrance>} */
     const subject = {
       id: "services",
+      area: "services",
       title: "Ingresses and Services",
       kinds: ["Service", "Ingress", "EndpointSlice"],
       columns: [

@@ -44,7 +44,7 @@ function tile(view, title, { tone = "idle", figure, notes, gaps = [] }) {
       href: to(view),
       "data-tile": title,
     },
-    h("span.title", {}, title, namespace && h("span.where", {}, ` in ${namespace}`)),
+    h("span.title", {}, title, namespace && h("span.detail", {}, ` in ${namespace}`)),
     h("strong", {}, figure ?? "–"),
     h("span.note", { class: notes[0] === "Loading…" && "pending" }, [...notes, ...limits].filter(Boolean).join(", ")),
   );
@@ -110,7 +110,7 @@ function servers() {
   const { data, failure } = use("servers", 2);
   if (failure || !data) return whyNot(failure);
   const live = data.servers.filter((server) => server.live).length;
-  const leader = data.servers.find((server) => server.role === "leader");
+  const leader = data.servers.find((server) => server.role === "leader" && server.live);
   const tone = !leader ? "bad" : live === data.servers.length ? "good" : "warn";
   return {
     tone,

@@ -54,7 +54,11 @@ export function volumesView(cluster) {
     ];
     const kinds = ["PersistentVolumeClaim", "PersistentVolume"];
     const note = [claims.length > 0 && empty(NOTE), withoutClaim(unbound)];
-    return chainTable({ id: "volumes", title: "Volumes", kinds, columns, summary, note }, claims, notices);
+    return chainTable(
+      { id: "volumes", area: "runtime", title: "Volumes", kinds, columns, summary, note },
+      claims,
+      notices,
+    );
   });
 }
 

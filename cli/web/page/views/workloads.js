@@ -93,13 +93,13 @@ function columns(selected, hasPanel, unread) {
     );
   return [
     { title: "Name", class: "names", cell: link },
-    { title: "Kind", class: "muted", cell: (one) => one.kind },
     {
       title: "Ready",
       cell: (one) => unread || pill(TONES[one.state], `${one.ready}/${one.wanted}`),
       number: (one) => STATES.indexOf(one.state),
     },
     { title: "Pods", cell: (one) => unread || dots(one), number: (one) => one.pods.length },
+    { title: "Kind", class: "muted", cell: (one) => one.kind },
     { title: "Restarts", cell: (one) => unread || restarts(one), number: restarts },
     ...usageColumns((/** @type {Workload} */ one) => one, hasPanel),
   ];
