@@ -34,11 +34,16 @@ export function kubectl(namespace, ...words) {
   return forCluster(["kubectl", ...(namespace ? ["-n", namespace] : []), ...words].map(quoted).join(" "));
 }
 
+/** A line that wraps at its spaces, and not at the hyphens of its flags. @param {string} line */
+function words(line) {
+  return line.split(" ").map((word, index) => [index > 0 && " ", h("span.word", {}, word)]);
+}
+
 /** Advice in which the parts between backticks are commands. @param {string} text @param {string} [namespace] */
 export function withCommands(text, namespace) {
   return text
     .split("`")
-    .map((part, index) => (index % 2 ? h("code", {}, forCluster(part)) : linked(part, { namespace })));
+    .map((part, index) => (index % 2 ? h("code", {}, words(forCluster(part))) : linked(part, { namespace })));
 }
 
 /** @param {string} action @param {string} line */
@@ -53,7 +58,7 @@ export function command(action, line) {
     { type: "button", "aria-label": `Copy: ${action}`, onclick },
     copied === line ? "Copied" : "Copy",
   );
-  return h("div.line.copy", {}, h("code.command", { "data-action": action }, line), button);
+  return h("div.line.copy", {}, h("code.command", { "data-action": action }, words(line)), button);
 }
 
 /** @param {string} kind @param {string} namespace @param {string} name @param {Command[]} own Those of this kind. */
