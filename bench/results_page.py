@@ -65,6 +65,7 @@ CHAPTERS = {
     "Commands": [
         ("Installing agents", "cluster/install_agents.py", "install-agents"),
         ("Doctor", "cluster/doctor.py", "doctor"),
+        ("The web UI", "cluster/web_ui.py", "web-ui"),
         ("Notifications", "endurance/notifications.py", "notifications"),
         ("Migrate check", "migrate/migrate_check.py", "migrate-check"),
         ("A dev cluster in Docker", "cluster/dev_in_docker.py", "dev-in-docker"),

@@ -42,6 +42,7 @@ declare -A programs=(
     [trusted-lan]=bench/pods/trusted_lan.py
     [vip-cost]=bench/cluster/vip_cost.py
     [volumes]=bench/volumes/volumes.py
+    [web-ui]=bench/cluster/web_ui.py
 )
 
 own=() parts=() flags=()

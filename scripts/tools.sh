@@ -3,7 +3,7 @@
 # `tools.sh short` brings what `make test` needs: clients, container runtimes, images, a registry, routers and restic.
 # `tools.sh test` also brings what `make test-all` needs, such as Chromium and the virtual machine.
 # `tools.sh vm` also brings the virtual machine, and for its clusters a recent QEMU, NFS and the image of BusyBox.
-# `tools.sh bench` also brings keepalived, and upstream's programs as `tools.sh upstream` does.
+# `tools.sh bench` also brings keepalived, Chromium, and upstream's programs as `tools.sh upstream` does.
 # `tools.sh upstream` also brings upstream's control plane (.tools/upstream), node (.tools/kubelet) and containerd.
 # `tools.sh dist` also brings a C compiler and an emulator for the other architecture.
 # `tools.sh install` also brings a root file system with systemd, and the image of nginx.
@@ -226,10 +226,11 @@ debian_packages() {
     [ "$1" != up ] || have crun || have runc || missing+=(crun)
     # For wireguard-go.
     [[ $1 != bench && $1 != upstream ]] || have wg || missing+=(wireguard-tools)
-    # What pods run on, ours and upstream's.
+    # What pods run on, ours and upstream's, and what measures them and the web UI.
     [ "$1" != bench ] || while read -r program package; do
         have "$program" || missing+=("$package")
     done <<-'END'
+		chromium chromium
 		crun crun
 		/usr/lib/cni/bridge containernetworking-plugins
 		/usr/sbin/dnsmasq dnsmasq-base
