@@ -2,10 +2,28 @@
 
 #[path = "ui/application.rs"]
 mod application;
+#[path = "ui/backups.rs"]
+mod backups;
+#[path = "ui/browsing.rs"]
+mod browsing;
 #[path = "ui/chromium.rs"]
 mod chromium;
-#[path = "ui/standbys.rs"]
-pub(crate) mod standbys;
+#[path = "ui/commands.rs"]
+mod commands;
+#[path = "ui/figures.rs"]
+mod figures;
+#[path = "ui/logs.rs"]
+mod logs;
+#[path = "ui/long_names.rs"]
+mod long_names;
+#[path = "ui/outages.rs"]
+mod outages;
+#[path = "ui/ring.rs"]
+mod ring;
+#[path = "ui/screen.rs"]
+mod screen;
+#[path = "ui/visits.rs"]
+pub(crate) mod visits;
 #[path = "ui/workload.rs"]
 mod workload;
 
@@ -77,7 +95,30 @@ impl Page {
     }
 }
 
-fn objects() -> [Value; 5] {
+/// A Deployment of BusyBox with one container that runs `script`. `spec` has further fields of its pod.
+fn deployment(name: &str, script: &str, mut spec: Value) -> Value {
+    let volumes = spec["volumes"].as_array().into_iter().flatten();
+    let mounts = Vec::from_iter(volumes.map(|volume| json!({"name": volume["name"], "mountPath": "/data"})));
+    spec["containers"] = json!([{"name": "c", "image": "localhost/busybox:debian", "command": ["sh", "-c", script],
+        "volumeMounts": mounts}]);
+    spec["terminationGracePeriodSeconds"] = 1.into();
+    let labels = json!({"app": name});
+    json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}}})
+}
+
+fn claim(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "100Mi"}}}})
+}
+
+/// The addresses of the views that have a tab.
+fn tabs(browser: &mut Chromium) -> Result<Vec<String>> {
+    browser.sees("nav a", "Overview")?;
+    browser.all("nav a", "hash")
+}
+
+fn objects() -> [Value; 4] {
     let shouts = json!({"name": "main", "image": "localhost/busybox:debian", "ports": [{"containerPort": 80}],
         "command": ["sh", "-c", "echo \"$0\"; exec sleep 3600", MARKUP]});
     let metadata = json!({"name": "shout", "labels": {"app": "shout"}, "annotations": {"note": MARKUP}});
@@ -85,7 +126,6 @@ fn objects() -> [Value; 5] {
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [shouts]}}),
         json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "shout.1"}, "reason": "Said", "message": MARKUP,
             "involvedObject": {"kind": "Pod", "namespace": "default", "name": "shout"}}),
-        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "viewer"}}),
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "viewer"},
             "rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]}),
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": {"name": "viewer"},
@@ -94,18 +134,23 @@ fn objects() -> [Value; 5] {
     ]
 }
 
-/// Writes a kubeconfig with the administrator's contexts [`MARKUP`] and `home`, and with `viewer`.
+/// Writes a kubeconfig with the administrator's contexts [`MARKUP`] and `home`, and with those of two new
+/// ServiceAccounts, `viewer` and `tenant`.
 fn write_kubeconfig(admin: &Kubectl, path: &Path) -> Result<()> {
     let mut config: Value =
         serde_json::from_str(&admin.ok(&["config", "view", "--flatten", "-o", "json"])?)?;
-    let token = admin.ok(&["create", "token", "viewer"])?;
+    let account = |name: &str| -> Result<Value> {
+        admin.ok(&["create", "serviceaccount", name])?;
+        Ok(json!({"name": name, "user": {"token": admin.ok(&["create", "token", name])?.trim()}}))
+    };
     let (cluster, user) = (config["clusters"][0]["name"].clone(), config["users"][0].clone());
     config["contexts"] = json!([
         {"name": MARKUP, "context": {"cluster": cluster, "user": user["name"]}},
         {"name": "home", "context": {"cluster": cluster, "user": user["name"]}},
         {"name": "viewer", "context": {"cluster": cluster, "user": "viewer"}},
+        {"name": "tenant", "context": {"cluster": cluster, "user": "tenant", "namespace": long_names::NAME}},
     ]);
-    config["users"] = json!([user, {"name": "viewer", "user": {"token": token.trim()}}]);
+    config["users"] = json!([user, account("viewer")?, account("tenant")?]);
     Ok(std::fs::write(path, config.to_string())?)
 }
 
@@ -117,7 +162,7 @@ async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     cluster.kubectl.apply(&list(&[config(), network(), service("web", &[VIP]), slice]))?;
     cluster.kubectl.apply(&list(&objects()))?;
     let directory = tempfile::tempdir()?;
-    let kubeconfig = directory.path().join("kubeconfig");
+    let kubeconfig = directory.path().join("it's a kubeconfig");
     write_kubeconfig(&cluster.kubectl, &kubeconfig)?;
     let (admin, viewer) =
         (Page::start(&cluster, &kubeconfig, MARKUP)?, Page::start(&cluster, &kubeconfig, "viewer")?);
@@ -130,16 +175,42 @@ async fn the_page_follows_the_cluster_in_chromium() -> Result<()> {
     markup_stays_text(&mut browser)?;
     application::install(&cluster)?;
     workload::install(&cluster)?;
+    logs::install(&cluster)?;
+    backups::install(&cluster)?;
+    long_names::install(&cluster)?;
     browser.open(&home.url)?;
     a_policy_shows_in_the_matrix(&mut browser, &cluster)?;
     servers_findings_and_metrics_are_shown(&mut browser)?;
     application::a_host_name_leads_to_the_crash(&mut browser)?;
     application::fill_and_drops_are_shown(&mut browser)?;
     workload::is_understood(&mut browser, &cluster)?;
+    logs::are_searched_to_their_end(&mut browser)?;
+    figures::agree_with_other_commands(&mut browser, &cluster)?;
+    figures::sort_the_workloads(&mut browser)?;
+    long_names::fit_every_view(&mut browser)?;
+    browsing::every_link_finds_its_object(&mut browser)?;
+    long_names::a_tenant_sees_only_its_namespace(
+        &mut browser,
+        Page::start(&cluster, &kubeconfig, "tenant")?,
+    )?;
+
+    // This context's name has to be quoted in commands.
+    browser.open(&admin.url)?;
+    let terminal = commands::Terminal::new(&cluster)?;
+    commands::work_on_workloads(&mut browser, &cluster, &terminal)?;
+    backups::are_shown_and_restored(&mut browser, &cluster, &terminal)?;
+    admin.process.terminate()?;
+
+    browser.open(&home.url)?;
     a_cut_shows_the_relay(&mut browser, &cluster)?;
     application::remove(&cluster)?;
+    long_names::remove(&cluster)?;
     findings_lead_and_the_network_is_shown(&mut browser, &cluster)?;
+    commands::drain_a_node(&mut browser, &cluster, &terminal)?;
+    let first_pod = outages::install(&cluster)?;
     a_dead_nodes_vip_moves(&mut browser, &cluster).await?;
+    outages::a_replaced_pod_is_no_failure(&mut browser, &first_pod)?;
+    outages::nothing_is_green_without_a_server(&mut browser, &cluster)?;
 
     home.process.terminate()?;
     browser.sees(".live", "Disconnected")?;
@@ -279,55 +350,4 @@ async fn a_dead_nodes_vip_moves(browser: &mut Chromium, cluster: &Cluster) -> Re
         Ok(())
     })?;
     browser.sees(".link.broken[data-pair='node-1 node-2']", "")
-}
-
-/// Nodes without agents: `n0` is the relay, and of the others none reaches `n1` directly.
-fn simulated_node(number: u8) -> Value {
-    let (direct, unreachable) = (json!({"state": "direct"}), json!({"state": "unreachable"}));
-    let peers = match number {
-        0 => json!({"*": direct}),
-        1 => json!({"*": unreachable, "n0": direct}),
-        _ => json!({"*": direct, "n1": unreachable}),
-    };
-    json!({"apiVersion": "v1", "kind": "Node",
-        "metadata": {"name": format!("n{number}"), "labels": {"litek8s.dev/relay": (number == 0).to_string()},
-            "annotations": {"litek8s.dev/wireguard-public-key": format!("{number:042}A="),
-                "litek8s.dev/wireguard-peers": peers.to_string()}},
-        "status": {"conditions": [{"type": "Ready", "status": "True"}]}})
-}
-
-#[tokio::test]
-async fn the_relayed_pairs_of_one_node_are_one_line_and_one_item() -> Result<()> {
-    let cluster = Cluster::up("ring", 0).await?;
-    let directory = tempfile::tempdir()?;
-    let kubeconfig = directory.path().join("kubeconfig");
-    cluster.kubectl.ok(&["create", "serviceaccount", "viewer"])?;
-    write_kubeconfig(&cluster.kubectl, &kubeconfig)?;
-    let page = Page::start(&cluster, &kubeconfig, MARKUP)?;
-    let mut browser = Chromium::start()?;
-    browser.open(&page.url)?;
-    browser.sees(".canvas", "No node has joined yet")?;
-
-    cluster.kubectl.apply(&list(&(0..12).map(simulated_node).collect::<Vec<_>>()))?;
-    let shows = |browser: &mut Chromium, lines: u8, text: &str| {
-        within(HANG_GUARD, &format!("{lines} relayed lines and {text:?}"), || {
-            // However long this takes, the Nodes stay ready.
-            let now = format!("{:.6}", jiff::Timestamp::now());
-            let lease = |number| {
-                json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-                    "metadata": {"name": format!("n{number}"), "namespace": "kube-node-lease"},
-                    "spec": {"renewTime": now}})
-            };
-            cluster.kubectl.apply(&list(&(0..12u8).map(lease).collect::<Vec<_>>()))?;
-            let drawn = browser.evaluate("document.querySelectorAll('.link.relayed').length")?;
-            let panel = browser.evaluate("document.querySelector('aside').textContent")?;
-            ensure!(drawn == lines && panel.to_string().contains(text), "{drawn} lines, and {panel}");
-            Ok(())
-        })
-    };
-    shows(&mut browser, 1, "10 pairs relayed")?;
-    browser.click("aside a", "n1")?;
-    shows(&mut browser, 11, "Other nodes")?;
-    ensure!(browser.errors.is_empty(), "{:?}", browser.errors);
-    cluster.passed()
 }

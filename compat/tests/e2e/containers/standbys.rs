@@ -15,7 +15,7 @@ use self::application::{Application, Kind, TIMEOUT};
 use super::local_path::volume;
 use super::newest_copy::{advice, doctor, restore};
 use crate::notifications::Phone;
-use crate::ui::standbys::page_shows_standby;
+use crate::ui::visits::page_shows_standby;
 
 const NODE_1: Member = Member::Node(1);
 const NODE_2: Member = Member::Node(2);

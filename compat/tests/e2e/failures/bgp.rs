@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use super::{START_TIMEOUT, await_checkpoint, get, service, start, web_template, workload};
 use crate::manifests::dual_config;
+use crate::ui::visits::page_shows_sessions;
 
 const SAMPLE: &str = include_str!("../../../../docs/samples/bgp/routed.yaml");
 const VIPS: [&str; 2] = ["198.19.0.10", "2001:db8:19::10"];
@@ -221,6 +222,7 @@ async fn frr_follows_the_holder_also_without_a_server() -> Result<()> {
     site.die_during_restart(&holder).await?;
     site.await_served_by(&others)?;
     site.await_served_by_holders()?;
+    page_shows_sessions(cluster, &[(&others[0], "established"), (&holder, "unknown")], "bgp")?;
     await_checkpoint(cluster, &others[0])?;
     cluster.lab.kill(Role::Apiserver, &Member::Server)?;
     // A power cut, after which the router has no routes to keep.

@@ -74,7 +74,13 @@ pub(super) fn a_host_name_leads_to_the_crash(browser: &mut Chromium) -> Result<(
     browser.click("nav a", "Overview")?;
     browser.sees(".findings-lead aside .findings li", "Pod default/shop")?;
     browser.sees(".tile.warn", "failing")?;
-    browser.screenshot("findings")
+    browser.screenshot("findings")?;
+    browser.lacks(".findings .cure", "kubectl logs")?;
+    browser.click(".findings li:has(a.object[href*=shop]) a.log-link", "")?;
+    browser.sees("pre.log", &format!("no database: {MARKUP}"))?;
+    browser.go("#/doctor")?;
+    browser.click(".findings a.object", "default/shop")?;
+    browser.sees("aside h2", "shop")
 }
 
 /// The policy `closed` must isolate `shout`.

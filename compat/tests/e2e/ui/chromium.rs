@@ -1,14 +1,12 @@
-//! One tab of a headless Chromium, driven over a pipe by the DevTools protocol. It resolves no host but 127.0.0.1.
+//! A headless Chromium, driven over a pipe by the DevTools protocol. It resolves no host but 127.0.0.1.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use litek8s_compat::within;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -68,16 +66,22 @@ impl Chromium {
         });
         let mut browser =
             Self { process, input, messages, session: None, calls: 0, errors: Vec::new(), home };
-        let tab = browser.call("Target.createTarget", &json!({"url": "about:blank"}))?;
-        let attached =
-            browser.call("Target.attachToTarget", &json!({"targetId": tab["targetId"], "flatten": true}))?;
-        browser.session = Some(attached["sessionId"].clone());
-        browser.call("Runtime.enable", &json!({}))?;
-        browser.call("Log.enable", &json!({}))?;
+        browser.new_tab()?;
         Ok(browser)
     }
 
-    fn call(&mut self, method: &str, parameters: &Value) -> Result<Value> {
+    /// Opens an empty tab, to which all further calls go. Like a tab that a user opens, it inherits nothing.
+    pub(super) fn new_tab(&mut self) -> Result<()> {
+        self.session = None;
+        let tab = self.call("Target.createTarget", &json!({"url": "about:blank"}))?;
+        let attached =
+            self.call("Target.attachToTarget", &json!({"targetId": tab["targetId"], "flatten": true}))?;
+        self.session = Some(attached["sessionId"].clone());
+        self.call("Runtime.enable", &json!({}))?;
+        self.call("Log.enable", &json!({})).map(drop)
+    }
+
+    pub(super) fn call(&mut self, method: &str, parameters: &Value) -> Result<Value> {
         self.calls += 1;
         let mut command = json!({"id": self.calls, "method": method, "params": parameters});
         if let Some(session) = &self.session {
@@ -107,12 +111,51 @@ impl Chromium {
         self.call("Page.navigate", &json!({"url": url})).map(drop)
     }
 
-    /// The value of a JavaScript expression in the page.
+    /// Goes to an address of the same page, such as `#/nodes`, and waits until that view has loaded.
+    pub(super) fn go(&mut self, fragment: &str) -> Result<()> {
+        self.evaluate(&format!("location.hash = {}", json!(fragment)))?;
+        self.await_drawing()?;
+        let view = fragment.trim_start_matches("#/").split('?').next().unwrap_or_default();
+        self.sees(&format!("main[data-view={view}]:not(:has(.loading))"), "")
+    }
+
+    /// Waits until the page has reacted to the events so far. It draws in the frame after an event.
+    pub(super) fn await_drawing(&mut self) -> Result<()> {
+        let frames = "(done) => setTimeout(() => requestAnimationFrame(() => requestAnimationFrame(done)))";
+        self.evaluate(&format!("new Promise({frames})")).map(drop)
+    }
+
+    /// The value of a JavaScript expression in the page, or of the promise that it returns.
     pub(super) fn evaluate(&mut self, expression: &str) -> Result<Value> {
-        let mut result =
-            self.call("Runtime.evaluate", &json!({"expression": expression, "returnByValue": true}))?;
+        let mut result = self.call(
+            "Runtime.evaluate",
+            &json!({"expression": expression, "returnByValue": true, "awaitPromise": true}),
+        )?;
         ensure!(result["exceptionDetails"].is_null(), "{expression}: {}", result["exceptionDetails"]);
         Ok(result["result"]["value"].take())
+    }
+
+    /// A property, such as `textContent`, of all elements that match `selector` now.
+    pub(super) fn all(&mut self, selector: &str, property: &str) -> Result<Vec<String>> {
+        let script =
+            format!("[...document.querySelectorAll({})].map((one) => one.{property})", json!(selector));
+        Ok(serde_json::from_value(self.evaluate(&script)?)?)
+    }
+
+    /// The text of the first element that matches `selector` now.
+    pub(super) fn text(&mut self, selector: &str) -> Result<String> {
+        self.all(selector, "textContent")?
+            .into_iter()
+            .next()
+            .with_context(|| format!("there is no {selector}"))
+    }
+
+    /// Fails if an element that matches `selector` contains `text` now.
+    pub(super) fn lacks(&mut self, selector: &str, text: &str) -> Result<()> {
+        let mut found = self.all(selector, "textContent")?;
+        found.retain(|one| one.contains(text));
+        ensure!(found.is_empty(), "there is {selector} with {text:?}: {found:?}");
+        Ok(())
     }
 
     /// Waits until an element that matches `selector` contains `text`, and then calls `action` on it, such as `click()`.
@@ -141,35 +184,9 @@ impl Chromium {
         self.with(selector, "", &format!("value = {}, one.dispatchEvent(new Event('input'))", json!(text)))
     }
 
-    /// Writes `NAME.png` into the directory `$SCREENSHOTS`, if that is set.
-    pub(super) fn screenshot(&mut self, name: &str) -> Result<()> {
-        let Some(directory) = std::env::var_os("SCREENSHOTS") else { return Ok(()) };
-        self.resize(1280)?;
-        self.capture(Path::new(&directory), name)
-    }
-
-    /// Checks that the page fits a phone, and takes a screenshot at both widths.
-    pub(super) fn fits_a_phone(&mut self, name: &str) -> Result<()> {
-        self.resize(390)?;
-        let overflow =
-            self.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth")?;
-        anyhow::ensure!(overflow == 0, "{name} is {overflow} pixels too wide for a phone");
-        if let Some(directory) = std::env::var_os("SCREENSHOTS") {
-            self.capture(Path::new(&directory), &format!("{name}-phone"))?;
-        }
-        self.resize(1280)?;
-        self.screenshot(name)
-    }
-
-    fn resize(&mut self, width: u32) -> Result<()> {
-        let screen = json!({"width": width, "height": 800, "deviceScaleFactor": 1.5, "mobile": false});
-        self.call("Emulation.setDeviceMetricsOverride", &screen).map(drop)
-    }
-
-    fn capture(&mut self, directory: &Path, name: &str) -> Result<()> {
-        let picture = self.call("Page.captureScreenshot", &json!({}))?;
-        let bytes = BASE64_STANDARD.decode(picture["data"].as_str().context("no picture")?)?;
-        Ok(std::fs::write(directory.join(format!("{name}.png")), bytes)?)
+    /// Replaces the text of an input that acts only when the user leaves it.
+    pub(super) fn enters(&mut self, selector: &str, text: &str) -> Result<()> {
+        self.with(selector, "", &format!("value = {}, one.dispatchEvent(new Event('change'))", json!(text)))
     }
 
     /// Replaces the text of an input, and submits its form.

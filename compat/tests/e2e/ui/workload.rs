@@ -1,6 +1,6 @@
-//! A workload with two replicas that listen only on loopback: its probes, usage, logs, YAML and commands.
+//! A workload with two replicas that listen only on loopback: its probes, usage, logs, YAML and annotations.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use litek8s_compat::Cluster;
 use serde_json::json;
 
@@ -8,10 +8,21 @@ use super::MARKUP;
 use super::chromium::Chromium;
 use crate::manifests::list;
 
+/// Texts in which no rule could find the password.
+const PASSWORDS: [(&str, &str); 6] = [
+    ("ADMIN_PW", "hunter2"),
+    ("WIFI_PSK", "hunter2"),
+    ("INI", "[db]\npassword = hunter2"),
+    ("JSON", r#"{"password" : "hunter2"}"#),
+    ("DSN", "app:hunter2@tcp(db:3306)/app"),
+    ("URL", "postgres://app:a/hunter2@db/app"),
+];
+
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
     let script = "echo \"Needle $0\"; echo hay; exec httpd -f -p 127.0.0.1:80";
+    let variables = [("MODE", "fast")].into_iter().chain(PASSWORDS);
     let container = json!({"name": "c", "image": "localhost/busybox:debian", "command": ["sh", "-c", script, MARKUP],
-        "env": [{"name": "MODE", "value": "fast"}, {"name": "ADMIN_PW", "value": "hunter2"}]});
+        "env": Vec::from_iter(variables.map(|(name, value)| json!({"name": name, "value": value})))});
     let labels = json!({"app": "wiki"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}});
     cluster.kubectl.apply(&list(&[
@@ -23,19 +34,11 @@ pub(super) fn install(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn is_understood(browser: &mut Chromium, cluster: &Cluster) -> Result<()> {
     cluster.kubectl.ok(&["expose", "deployment", "wiki", "--port=80"])?;
-    browser.click("nav a", "Nodes")?;
-    for note in ["core", "B free"] {
-        browser.sees(".nodes td:has(.fill)", note)?;
-    }
-    browser.fits_a_phone("nodes")?;
-
     browser.click("nav a", "Workloads")?;
     browser.sees("td.usage", "B")?;
     browser.click("a.name", "default/wiki")?;
     browser.sees("aside tr.selected td.usage", "B")?;
-    browser.evaluate(
-        "{ const input = document.querySelector('aside input'); input.value = 'needle'; input.dispatchEvent(new Event('change')) }",
-    )?;
+    browser.enters("aside input", "needle")?;
     browser.sees("pre.matches:has(span ~ span)", &format!("Needle {MARKUP}"))?;
     browser.click("summary", "YAML")?;
     browser.sees("pre[aria-label=YAML]", "name: MODE")?;
@@ -57,16 +60,16 @@ pub(super) fn is_understood(browser: &mut Chromium, cluster: &Cluster) -> Result
     browser.evaluate("document.querySelector('pre.matches').scrollIntoView({block: 'start'})")?;
     browser.fits_a_phone("workload")?;
 
-    let scale = browser.evaluate("[...document.querySelectorAll('.commands code')].find(one => one.textContent.includes(' scale ')).textContent")?;
-    let arguments =
-        scale.as_str().and_then(|line| line.strip_prefix("kubectl --context home ")).context("no command")?;
-    cluster.kubectl.ok(&Vec::from_iter(arguments.split(' ')))?;
-    browser.sees("tr.selected .pill", "3/3")?;
+    cluster.kubectl.ok(&["annotate", "node", "node-2", "bmc=admin:hunter2"])?;
+    browser.go("#/mesh?node=node-2&yaml=open")?;
+    browser.sees("aside .pairs dt", "bmc")?;
+    browser.sees("pre[aria-label=YAML]", "bmc: ")?;
+    browser.lacks("body", "hunter2")?;
 
     browser.click("nav a", "Services")?;
     browser.click("tr[data-kind=Service] a.name", "default/wiki")?;
     browser.sees("tr.selected .pill.warn", "TargetPortClosed")?;
     browser.sees("aside .findings li", "listens only on 127.0.0.1:80")?;
     browser.fits_a_phone("closed-port")?;
-    cluster.kubectl.ok(&["delete", "deployment,service", "wiki", "--wait=false"]).map(drop)
+    Ok(())
 }
