@@ -6,11 +6,13 @@ mod exported;
 mod folder;
 mod nulls;
 mod objects;
+mod size;
 #[cfg(target_os = "linux")]
 mod watch;
 
 pub use apply::{Applier, Effect};
 pub use folder::files;
 pub use objects::{Object, object, read};
+pub use size::{footprint, shorten};
 #[cfg(target_os = "linux")]
 pub use watch::Manifests;

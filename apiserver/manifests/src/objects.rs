@@ -3,14 +3,22 @@
 use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use kube::core::{GroupVersionKind, TypeMeta};
-use litek8s_machinery::decode::{Limits, from_yaml};
+use litek8s_machinery::decode::{DecodeError, Limits, from_yaml};
 use serde_json::Value;
 
 use crate::exported;
+use crate::size::{footprint, shorten};
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
+/// The memory that the objects of a text may take: a base, a share for each of its bytes, and a maximum. The decoder
+/// limits the aliases of each document, but a text has any number of documents.
+const BASE_FOOTPRINT: usize = 4 << 20;
+const FOOTPRINT_PER_BYTE: usize = 160;
+const MAX_FOOTPRINT: usize = 512 << 20;
+/// How much of the input an error quotes.
+const QUOTED_BYTES: usize = 200;
 
 /// An object of a manifest.
 #[derive(Debug)]
@@ -74,20 +82,39 @@ fn parse(text: &str) -> anyhow::Result<Vec<Object>> {
 }
 
 fn convert_each<T>(text: &str, convert: fn(Value) -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
-    let mut converted = Vec::new();
+    let limit =
+        text.len().saturating_mul(FOOTPRINT_PER_BYTE).saturating_add(BASE_FOOTPRINT).min(MAX_FOOTPRINT);
+    let (mut converted, mut taken) = (Vec::new(), 0);
     for (line, document) in documents(&text.replace("\r\n", "\n").replace('\r', "\n")) {
-        let read = || -> anyhow::Result<Vec<T>> {
+        let mut read = || -> anyhow::Result<Vec<T>> {
             // `jq` prints one JSON value after the other, which is no YAML.
             let stream = serde_json::Deserializer::from_str(&document).into_iter::<Value>();
             let values = match stream.collect::<Result<Vec<_>, _>>() {
                 Ok(values) => values,
-                Err(_) => vec![from_yaml(document.as_bytes(), &Limits::default())?.value],
+                Err(_) => vec![from_yaml(document.as_bytes(), &Limits::default()).map_err(explain)?.value],
             };
+            taken += values.iter().map(footprint).sum::<usize>();
+            ensure!(
+                taken <= limit,
+                "the objects up to here need more than {} MiB of memory: use fewer YAML aliases, or split the file",
+                limit >> 20
+            );
             values.into_iter().flat_map(items).filter(|value| !value.is_null()).map(convert).collect()
         };
         converted.extend(read().with_context(|| format!("the document at line {line}"))?);
     }
     Ok(converted)
+}
+
+/// The decoder's own messages are those of an API server.
+fn explain(error: DecodeError) -> anyhow::Error {
+    match error {
+        DecodeError::TooLarge { limit } => {
+            anyhow!("it has more than {} MiB of YAML: split it with `---`, or write it as JSON", limit >> 20)
+        }
+        DecodeError::TooDeep { limit } => anyhow!("it is nested more than {limit} levels deep"),
+        DecodeError::Malformed(why) => anyhow!(shorten(&why, 2 * QUOTED_BYTES)),
+    }
 }
 
 /// The items of a list, or else the value itself.
@@ -132,7 +159,7 @@ pub fn object(mut content: Value) -> anyhow::Result<Object> {
     if let Some(bad) =
         [name.as_str(), namespace].into_iter().find(|it| it.contains(['/', '%', '?', '#', ' ']))
     {
-        bail!("{bad:?} is not a valid name");
+        bail!("{:?} is not a valid name", shorten(bad, QUOTED_BYTES));
     }
     Ok(Object { kind: GroupVersionKind::try_from(types)?, name, content })
 }
@@ -161,6 +188,27 @@ mod tests {
         let json = r#"{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a"}}"#;
         let text = format!("null\n---# next\n{json}\n---\n# none\n~\n---\n{json}\n{json}{json}");
         assert_eq!(parse(&text).unwrap().len(), 4);
+    }
+
+    #[test]
+    fn aliases_cannot_multiply_a_file() {
+        let document = format!("a: &a {}\nb: [{}]\n---\n", "x".repeat(1000), "*a,".repeat(1000));
+        assert_eq!(Object::contents(&document).unwrap().len(), 1);
+        let error = format!("{:#}", Object::contents(&document.repeat(100)).unwrap_err());
+        assert!(error.contains("use fewer YAML aliases"), "{error}");
+    }
+
+    #[test]
+    fn an_error_quotes_little_of_a_long_value() {
+        let long = "ü".repeat(100_000);
+        for (text, words) in [
+            (format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {long}/a}}"), "is not a valid name"),
+            (format!("a: *{long}"), "line 1"),
+            (format!("a: {}", long.repeat(16)), "more than 3 MiB"),
+        ] {
+            let error = format!("{:#}", parse(&text).unwrap_err());
+            assert!(error.len() < 500 && error.contains(words), "{error:.600}");
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use litek8s_daemon::text;
 use litek8s_daemon::yaml::{self, null_as_default};
+use litek8s_manifests::shorten;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -28,11 +29,12 @@ use secret::{Secret, WrittenSecret};
 use settings::WrittenSettings;
 pub(crate) use settings::{Settings, items, values};
 pub(crate) use syntax::{check_destination, is_node_name};
-use syntax::{locate, refuse_ambiguous_numbers, shorten};
+use syntax::{locate, refuse_ambiguous_numbers};
 pub(crate) use taint::Taint;
 
 pub(crate) const DEFAULT_PATH: &str = "litek8s-cluster.yaml";
 const MAX_MACHINES: usize = 100;
+const MAX_ERROR_BYTES: usize = 800;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -112,7 +114,9 @@ impl ClusterFile {
         );
         let directory = path.parent().unwrap_or(Path::new(""));
         let file = text::read(path).map_err(anyhow::Error::from).and_then(|it| Self::parse(&it, directory));
-        file.map_err(|error| anyhow!("{}: {}", path.display(), shorten(&format!("{error:#}"))))
+        file.map_err(|error| {
+            anyhow!("{}: {}", path.display(), shorten(&format!("{error:#}"), MAX_ERROR_BYTES))
+        })
     }
 
     /// Paths in the file are relative to `directory`.

@@ -58,14 +58,3 @@ pub(super) fn locate(written: &str, directory: &Path) -> Result<PathBuf> {
         Err(_) => directory.join(written),
     })
 }
-
-/// Leaves out the middle of a long message. Messages quote the file, and a value in it can have any length.
-pub(super) fn shorten(message: &str) -> String {
-    const KEPT_BYTES: usize = 400;
-    if message.len() <= 2 * KEPT_BYTES {
-        return message.to_owned();
-    }
-    let (start, end) =
-        (message.floor_char_boundary(KEPT_BYTES), message.floor_char_boundary(message.len() - KEPT_BYTES));
-    format!("{} … {}", &message[..start], &message[end..])
-}
