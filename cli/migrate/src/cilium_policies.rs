@@ -1,36 +1,76 @@
-//! Rewrites a policy of Cilium as a NetworkPolicy, and its `toFQDNs` as a ClusterNetworkPolicy. Pure.
+//! Rewrites a policy of Cilium as a NetworkPolicy, and as ClusterNetworkPolicies for its egress to names, nodes and the
+//! world. Pure.
 //!
-//! Only a policy whose every field has a counterpart is rewritten, so that the result never silently allows more or less.
+//! Only a policy whose every field has a counterpart is rewritten, and the advice names each way in which the result
+//! allows more or less.
 
+mod entities;
+mod selectors;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
 use litek8s_manifests::Object;
 use serde_json::{Map, Value, json};
 
 use crate::counterparts::with_objects;
 use crate::json::{items, scalar, text};
+use crate::report::excerpt;
+use selectors::{NAME_LABEL, selector};
 
-const NAMESPACE_LABEL: &str = "io.kubernetes.pod.namespace";
-const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+/// Of the rules of a ClusterNetworkPolicy, and of the names and the ports of each.
+const MAX_ITEMS: usize = 25;
+const CIDRS: &str = "a CIDR also matches pods and nodes";
+const WILDCARDS: &str = "`*` in domainNames also matches dots";
 
 /// The error is the field that has no counterpart.
 type Rewritten<T> = Result<T, String>;
 
+/// What the rules of a policy need beside a NetworkPolicy.
+#[derive(Default)]
+struct Extras {
+    /// Egress rules for names and nodes.
+    accepted: Vec<Value>,
+    /// Egress rules for networks, which must not see the traffic to pods and nodes.
+    outside: Vec<Value>,
+    differences: BTreeSet<&'static str>,
+}
+
 pub(crate) fn advice(policy: &Object) -> String {
-    match rewrite(policy) {
+    let mut extras = Extras::default();
+    match rewrite(policy, &mut extras) {
         Ok(objects) => {
             let place = match objects.first().is_some_and(|first| first["metadata"]["namespace"].is_null()) {
                 true => ", the NetworkPolicy in every namespace that the original covers",
                 false => "",
             };
-            let advice = format!(
-                "litek8s does not enforce it. Apply this instead{place}; unlike in Cilium, a CIDR also matches pods, \
-                 and `*` in domainNames also matches dots"
-            );
-            with_objects(&advice, &objects)
+            let differences = match Vec::from_iter(extras.differences).join("; ") {
+                none if none.is_empty() => none,
+                some => format!(" The replacement differs from the original: {some}."),
+            };
+            with_objects(
+                &format!("litek8s does not enforce it.{differences} Apply this instead{place}"),
+                &objects,
+            )
         }
-        Err(field) => format!(
-            "litek8s does not enforce it, and its `{field}` cannot be converted: write it as a NetworkPolicy or a \
-             ClusterNetworkPolicy, whose domainNames replace toFQDNs (docs/networking/network-policy.md)"
-        ),
+        Err(field) => {
+            let how = match field.as_str() {
+                "fromEntities: remote-node" => "with an ipBlock for the addresses of your nodes",
+                "fromEntities: ingress" | "toEntities: ingress" => {
+                    "that selects the pods of your ingress controller"
+                }
+                _ => "or a ClusterNetworkPolicy, whose domainNames replace toFQDNs",
+            };
+            format!(
+                "litek8s does not enforce it, and its `{}` cannot be converted: write it as a NetworkPolicy {how} \
+                 (docs/networking/network-policy.md)",
+                excerpt(&field)
+            )
+        }
     }
 }
 
@@ -40,7 +80,7 @@ fn only(value: &Value, fields: &str) -> Rewritten<()> {
     keys.find(|key| !fields.split(' ').any(|field| field == *key)).map_or(Ok(()), |other| Err(other.clone()))
 }
 
-fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
+fn rewrite(policy: &Object, extras: &mut Extras) -> Rewritten<Vec<Value>> {
     let (name, spec) = (&policy.name, &policy.content["spec"]);
     let is_clusterwide = policy.kind.kind == "CiliumClusterwideNetworkPolicy";
     only(&policy.content, "apiVersion kind metadata spec status")?;
@@ -51,7 +91,7 @@ fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
         (_, Some(_)) => return Err("endpointSelector".to_owned()),
     };
     let namespace = text(&namespaces["matchLabels"][NAME_LABEL]);
-    let (mut own, mut types, mut by_name) = (json!({"podSelector": pods}), Vec::new(), Vec::new());
+    let (mut own, mut types) = (json!({"podSelector": pods}), Vec::new());
     for (field, policy_type, side) in [("ingress", "Ingress", "from"), ("egress", "Egress", "to")] {
         let mut rules = Vec::new();
         // An empty rule allows nothing, and only isolates the pods.
@@ -59,8 +99,9 @@ fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
             items(&spec[field]).filter(|rule| rule.as_object().is_some_and(|fields| !fields.is_empty()))
         {
             match rule.get("toFQDNs") {
-                Some(_) => by_name.push(rule_with_names(rule)?),
-                None => rules.push(plain_rule(rule, side, is_clusterwide)?),
+                Some(_) if side == "to" => add_names(rule, extras)?,
+                Some(_) => return Err("toFQDNs".to_owned()),
+                None => rules.extend(plain_rule(rule, side, is_clusterwide, extras)?),
             }
         }
         if items(&spec[field]).next().is_some() {
@@ -77,36 +118,37 @@ fn rewrite(policy: &Object) -> Rewritten<Vec<Value>> {
     let mut objects = vec![
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": own}),
     ];
-    if !by_name.is_empty() {
-        let subject = json!({"pods": {"namespaceSelector": namespaces, "podSelector": pods}});
-        objects.push(
-            json!({"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy",
-            "metadata": {"name": namespace.map_or(name.clone(), |namespace| format!("{namespace}-{name}"))},
-            "spec": {"tier": "Admin", "priority": 100, "subject": subject, "egress": by_name}}),
-        );
+    let subject = json!({"pods": {"namespaceSelector": namespaces, "podSelector": pods}});
+    let mut outside = take(&mut extras.outside);
+    if !outside.is_empty() {
+        outside.insert(0, json!({"action": "Pass", "to": [{"namespaces": {}}, {"nodes": {}}]}));
+    }
+    // A `Pass` ends its tier, so it comes after the names and nodes of all other converted policies.
+    for (suffix, priority, rules) in [("", 100, take(&mut extras.accepted)), ("-world", 200, outside)] {
+        if rules.len() > MAX_ITEMS {
+            return Err("egress".to_owned());
+        } else if !rules.is_empty() {
+            let prefix = namespace.map(|namespace| format!("{namespace}-")).unwrap_or_default();
+            objects.push(
+                json!({"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy",
+                "metadata": {"name": format!("{prefix}{name}{suffix}")},
+                "spec": {"tier": "Admin", "priority": priority, "subject": subject, "egress": rules}}),
+            );
+        }
     }
     Ok(objects)
 }
 
-/// The selector of pods, and that of namespaces if it names any.
-fn selector(cilium: &Value) -> Rewritten<(Value, Option<Value>)> {
-    only(cilium, "matchLabels")?;
-    let (mut pods, mut namespaces) = (Map::new(), Map::new());
-    for (key, value) in cilium["matchLabels"].as_object().into_iter().flatten() {
-        let label = key.trim_start_matches("k8s:").trim_start_matches("any:");
-        let of_namespace = label.strip_prefix("io.cilium.k8s.namespace.labels.");
-        match of_namespace.or((label == NAMESPACE_LABEL).then_some(NAME_LABEL)) {
-            Some(label) => namespaces.insert(label.to_owned(), value.clone()),
-            None if label.contains(':') || label.starts_with("io.cilium.") => return Err(key.clone()),
-            None => pods.insert(label.to_owned(), value.clone()),
-        };
-    }
-    Ok((json!({"matchLabels": pods}), (!namespaces.is_empty()).then(|| json!({"matchLabels": namespaces}))))
-}
-
-fn plain_rule(rule: &Value, side: &str, is_clusterwide: bool) -> Rewritten<Value> {
-    let mut peers = Vec::new();
+/// The rule of the NetworkPolicy, unless all of its peers need none, or are in `extras`.
+fn plain_rule(
+    rule: &Value,
+    side: &str,
+    is_clusterwide: bool,
+    extras: &mut Extras,
+) -> Rewritten<Option<Value>> {
+    let (mut peers, mut has_peers) = (Vec::new(), false);
     for (field, list) in rule.as_object().into_iter().flatten().filter(|(field, _)| *field != "toPorts") {
+        has_peers = true;
         match field.strip_prefix(side).filter(|_| items(list).next().is_some()) {
             Some("Endpoints") => {
                 for endpoint in items(list) {
@@ -121,16 +163,33 @@ fn plain_rule(rule: &Value, side: &str, is_clusterwide: bool) -> Rewritten<Value
                     });
                 }
             }
-            Some("CIDR") => peers.extend(items(list).map(|cidr| json!({"ipBlock": {"cidr": cidr}}))),
+            Some("CIDR") => {
+                peers.extend(items(list).map(|cidr| json!({"ipBlock": {"cidr": with_length(cidr)}})));
+                extras.differences.insert(CIDRS);
+            }
             Some("CIDRSet") => {
                 items(list).try_for_each(|block| only(block, "cidr except"))?;
                 peers.extend(items(list).map(|block| json!({"ipBlock": block})));
+                extras.differences.insert(CIDRS);
             }
-            Some("Entities") if *list == json!(["all"]) => {
-                peers.extend(["0.0.0.0/0", "::/0"].map(|cidr| json!({"ipBlock": {"cidr": cidr}})));
+            Some("Entities") => {
+                let entities =
+                    entities::convert(list, side == "from").map_err(|name| format!("{field}: {name}"))?;
+                peers.extend(entities.plain);
+                if !entities.nodes.is_empty() {
+                    extras.accepted.push(accept(entities.nodes.into(), rule)?);
+                }
+                if !entities.outside.is_empty() {
+                    extras.outside.push(accept(json!([{"networks": entities.outside}]), rule)?);
+                }
+                extras.differences.extend(entities.differences);
             }
             _ => return Err(field.clone()),
         }
+    }
+    // Without peers, a rule would allow all of them.
+    if has_peers && peers.is_empty() {
+        return ports(rule).map(|_| None);
     }
     let port = |Port { protocol, first, last }| {
         let mut port = json!({"protocol": protocol, "port": first});
@@ -140,10 +199,16 @@ fn plain_rule(rule: &Value, side: &str, is_clusterwide: bool) -> Rewritten<Value
         port
     };
     let fields = [(side, peers), ("ports", ports(rule)?.into_iter().map(port).collect())];
-    Ok(fields.into_iter().filter(|(_, list)| !list.is_empty()).collect())
+    Ok(Some(fields.into_iter().filter(|(_, list)| !list.is_empty()).collect()))
 }
 
-fn rule_with_names(rule: &Value) -> Rewritten<Value> {
+/// Cilium also takes a single address.
+fn with_length(cidr: &Value) -> Value {
+    let address = text(cidr).and_then(|text| text.parse::<IpAddr>().ok());
+    address.map_or_else(|| cidr.clone(), |address| IpNet::from(address).to_string().into())
+}
+
+fn add_names(rule: &Value, extras: &mut Extras) -> Rewritten<()> {
     only(rule, "toFQDNs toPorts")?;
     let name = |one: &Value| {
         let name = text(&one["matchName"]).or(text(&one["matchPattern"]));
@@ -152,13 +217,26 @@ fn rule_with_names(rule: &Value) -> Rewritten<Value> {
             .ok_or("matchPattern")
     };
     let names = items(&rule["toFQDNs"]).map(name).collect::<Result<Vec<_>, _>>()?;
+    if !(1..=MAX_ITEMS * MAX_ITEMS).contains(&names.len()) {
+        return Err("toFQDNs".to_owned());
+    }
+    extras.differences.extend(names.iter().any(|name| name.contains('*')).then_some(WILDCARDS));
+    let peers = names.chunks(MAX_ITEMS).map(|names| json!({"domainNames": names}));
+    extras.accepted.push(accept(peers.collect(), rule)?);
+    Ok(())
+}
+
+/// A rule of a ClusterNetworkPolicy, with the ports of Cilium's `rule`.
+fn accept(peers: Value, rule: &Value) -> Rewritten<Value> {
     let protocol = |Port { protocol, first, last }| {
         let port = last
             .map_or_else(|| json!({"number": first}), |last| json!({"range": {"start": first, "end": last}}));
         json!({protocol.to_lowercase(): {"destinationPort": port}})
     };
-    let (mut rewritten, ports) = (json!({"action": "Accept", "to": [{"domainNames": names}]}), ports(rule)?);
-    if !ports.is_empty() {
+    let (mut rewritten, ports) = (json!({"action": "Accept", "to": peers}), ports(rule)?);
+    if ports.len() > MAX_ITEMS {
+        return Err("toPorts".to_owned());
+    } else if !ports.is_empty() {
         rewritten["protocols"] = ports.into_iter().map(protocol).collect();
     }
     Ok(rewritten)
@@ -195,64 +273,4 @@ fn ports(rule: &Value) -> Rewritten<Vec<Port>> {
     }
     // Without ports, a rule would allow all of them.
     if all.is_empty() && rule.get("toPorts").is_some() { Err("toPorts".to_owned()) } else { Ok(all) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn rewritten(direction: &str, rule: &Value) -> Rewritten<Vec<Value>> {
-        let spec = json!({"endpointSelector": {"matchLabels": {"k8s:app": "web"}}, direction: [rule]});
-        let policy = json!({"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "a"}, "spec": spec});
-        rewrite(&litek8s_manifests::object(policy).unwrap())
-    }
-
-    #[test]
-    fn a_clusterwide_policy_has_peers_in_all_namespaces() {
-        for (labels, metadata) in [
-            (json!({}), json!({"name": "a"})),
-            (json!({NAMESPACE_LABEL: "shop"}), json!({"name": "a", "namespace": "shop"})),
-        ] {
-            let spec =
-                json!({"endpointSelector": {"matchLabels": labels}, "ingress": [{"fromEndpoints": [{}]}]});
-            let policy = json!({"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy",
-                "metadata": {"name": "a"}, "spec": spec});
-            let policy = litek8s_manifests::object(policy).unwrap();
-            let rewritten = &rewrite(&policy).unwrap()[0];
-            assert_eq!(rewritten["metadata"], metadata);
-            assert_eq!(rewritten["spec"]["ingress"][0]["from"][0]["namespaceSelector"], json!({}));
-            assert_eq!(advice(&policy).contains("in every namespace"), metadata["namespace"].is_null());
-        }
-    }
-
-    #[test]
-    fn a_rule_allows_the_same_or_is_not_rewritten() {
-        let ports = json!([{"ports": [{"port": "80", "protocol": "TCP"}]}]);
-        let from = json!([{"matchLabels": {"k8s:io.kubernetes.pod.namespace": "proxy"}}]);
-        let spec =
-            &rewritten("ingress", &json!({"fromEndpoints": from, "toPorts": ports})).unwrap()[0]["spec"];
-        let peer = json!({"podSelector": {"matchLabels": {}}, "namespaceSelector": {"matchLabels": {NAME_LABEL: "proxy"}}});
-        assert_eq!(spec["ingress"], json!([{"from": [peer], "ports": [{"protocol": "TCP", "port": 80}]}]));
-        assert_eq!(spec["podSelector"], json!({"matchLabels": {"app": "web"}}));
-
-        let closed = &rewritten("egress", &json!({})).unwrap()[0]["spec"];
-        assert_eq!((&closed["egress"], &closed["policyTypes"]), (&json!([]), &json!(["Egress"])));
-        let named = rewritten("egress", &json!({"toFQDNs": [{"matchPattern": "*.example.org"}]})).unwrap();
-        assert_eq!(named[0]["spec"], *closed);
-        assert_eq!(
-            named[1]["spec"]["egress"],
-            json!([{"action": "Accept", "to": [{"domainNames": ["*.example.org"]}]}])
-        );
-
-        for (rule, field) in [
-            (json!({"toEntities": ["world"]}), "toEntities"),
-            (json!({"toEndpoints": []}), "toEndpoints"),
-            (json!({"toEndpoints": [{"matchLabels": {"reserved:host": ""}}]}), "reserved:host"),
-            (json!({"toPorts": [{"ports": [{"port": "80"}], "rules": {"http": []}}]}), "rules"),
-            (json!({"toPorts": []}), "toPorts"),
-            (json!({"toFQDNs": [{"matchPattern": "api-*.example.org"}]}), "matchPattern"),
-        ] {
-            assert_eq!(rewritten("egress", &rule), Err(field.to_owned()));
-        }
-    }
 }

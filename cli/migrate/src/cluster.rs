@@ -4,17 +4,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResource, APIResourceList, ListMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
+    APIResource, APIResourceList, ListMeta, OwnerReference,
+};
 use kube::Client;
 use kube::api::ListParams;
 use kube::core::Request;
 use litek8s_client::transport;
 use litek8s_command::ClientArgs;
-use litek8s_manifests::Object;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::report::{Finding, Report, Verdict};
+use crate::item::Item;
+use crate::report::{Finding, Report, Verdict, excerpt};
 
 pub(crate) const K3S_KUBECONFIG: &str = "/etc/rancher/k3s/k3s.yaml";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,10 +26,22 @@ const SKIPPED: &str = "secrets events leases csinodes endpoints endpointslices i
                        csistoragecapacities certificatesigningrequests controllerrevisions resourceslices";
 
 #[derive(Deserialize)]
-struct Page {
+struct Page<T> {
     #[serde(default)]
     metadata: ListMeta,
-    items: Option<Vec<Map<String, Value>>>,
+    items: Option<Vec<T>>,
+}
+
+/// Only the owners of an object, which are much cheaper to decode than all of it.
+#[derive(Deserialize)]
+struct Owned {
+    metadata: Owners,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Owners {
+    owner_references: Option<Vec<OwnerReference>>,
 }
 
 /// The path of `v1` or of `GROUP/VERSION`.
@@ -44,7 +58,7 @@ pub(crate) async fn resources(client: &Client, api_version: &str) -> kube::Resul
 }
 
 /// Each object in the first version that serves it. What cannot be listed is reported as not checked.
-pub(crate) async fn objects(args: &ClientArgs, report: &mut Report) -> anyhow::Result<Vec<Object>> {
+pub(crate) async fn objects(args: &ClientArgs, report: &mut Report) -> anyhow::Result<Vec<Item>> {
     let mut config = args.config().await?;
     // An aggregated API that is down would be retried for minutes.
     (config.default_retry, config.read_timeout) = (false, Some(REQUEST_TIMEOUT));
@@ -82,25 +96,29 @@ fn is_wanted(group: &str, resource: &APIResource) -> bool {
 }
 
 fn unlisted(subject: &str, error: &anyhow::Error) -> Finding {
-    Finding::new(Verdict::Unchecked, subject, litek8s_daemon::message::readable(&format!("{error:#}")))
+    Finding::new(Verdict::Unchecked, subject, excerpt(&format!("{error:#}")))
 }
 
 async fn list(
     client: &Client,
     version: &str,
     resource: &APIResource,
-    objects: &mut Vec<Object>,
+    objects: &mut Vec<Item>,
 ) -> anyhow::Result<()> {
     let request = Request::new(format!("{}/{}", api_path(version), resource.name));
     let mut params = ListParams::default().limit(PAGE_SIZE);
     loop {
-        let page: Page = client.request(request.list(&params)?).await?;
-        for mut item in page.items.unwrap_or_default() {
-            item.insert("apiVersion".to_owned(), version.into());
-            item.insert("kind".to_owned(), resource.kind.as_str().into());
-            let item = Value::Object(item);
-            if !is_derived(&item) {
-                objects.push(litek8s_manifests::object(item)?);
+        let text = client.request_text(request.list(&params)?).await?;
+        let page: Page<Owned> = serde_json::from_str(&text)?;
+        let owners = page.items.unwrap_or_default();
+        if !owners.iter().all(is_derived) {
+            let whole: Page<Map<String, Value>> = serde_json::from_str(&text)?;
+            for (mut item, _) in
+                whole.items.into_iter().flatten().zip(&owners).filter(|(_, it)| !is_derived(it))
+            {
+                item.insert("apiVersion".to_owned(), version.into());
+                item.insert("kind".to_owned(), resource.kind.as_str().into());
+                objects.push(Item::new(&litek8s_manifests::object(Value::Object(item))?));
             }
         }
         params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
@@ -111,9 +129,9 @@ async fn list(
 }
 
 /// Whether it was made from the template of a workload, which is checked in its place.
-fn is_derived(item: &Value) -> bool {
-    let mut owners = item["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+fn is_derived(item: &Owned) -> bool {
+    let mut owners = item.metadata.owner_references.iter().flatten();
     owners.any(|owner| {
-        owner["controller"] == true && matches!(owner["apiVersion"].as_str(), Some("apps/v1" | "batch/v1"))
+        owner.controller == Some(true) && matches!(owner.api_version.as_str(), "apps/v1" | "batch/v1")
     })
 }

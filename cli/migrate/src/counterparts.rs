@@ -2,11 +2,13 @@
 
 mod pools;
 
-use litek8s_manifests::Object;
+use litek8s_manifests::{Object, footprint};
 use serde_json::{Value, json};
 
 use crate::json::{items, text};
 pub(crate) use pools::caveat as pool_caveat;
+
+const MAX_COPIED_BYTES: usize = 1 << 20;
 
 /// Advice followed by the objects to apply. Without objects it is only the advice.
 pub(crate) fn with_objects(advice: &str, objects: &[Value]) -> String {
@@ -39,6 +41,10 @@ fn own(kind: &str, name: &str, spec: &Value) -> Value {
 fn peers(name: &str, spec: &Value, routers: &str, neighbours: &str) -> Vec<Value> {
     let all =
         items(&spec[routers]).flat_map(|router| items(&router[neighbours]).map(move |one| (router, one)));
+    // Each BgpPeer has a copy of the name and the selector.
+    if all.clone().count().saturating_mul(name.len() + footprint(&spec["nodeSelector"])) > MAX_COPIED_BYTES {
+        return Vec::new();
+    }
     let convert = |((router, one), number): ((&Value, &Value), u32)| {
         peer(&format!("{name}-{number}"), one, &router["localASN"], &spec["nodeSelector"])
     };

@@ -35,10 +35,10 @@ use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use anyhow::{Context, anyhow, ensure};
-use litek8s_manifests::Object;
+use anyhow::{Context, anyhow, bail, ensure};
+use litek8s_manifests::{Object, shorten};
 
-use crate::objects::Item;
+use crate::item::Item;
 use crate::report::{Cause, Report};
 use crate::server::Discovery;
 use crate::variables::Variables;
@@ -46,7 +46,7 @@ use deployer::Deployer;
 use helm::Release;
 use order::{Graph, Role};
 pub(crate) use programs::Programs;
-use renderer::{Origin, Renderer};
+use renderer::{MAX_NAME_BYTES, Origin, Renderer};
 use repository::Repository;
 
 /// Limits for deployers that make deployers.
@@ -54,13 +54,21 @@ const MAX_DEPTH: usize = 16;
 const MAX_DEPLOYERS: usize = 20_000;
 
 /// The objects of files and folders. A folder may have other YAML too; a single file has to be a manifest.
+///
+/// `values` are the folders of charts, each with a file of values.
 pub(crate) fn render(
     paths: &[PathBuf],
+    values: &[(PathBuf, PathBuf)],
     programs: Programs,
     discovery: Discovery,
     report: &mut Report,
 ) -> anyhow::Result<Vec<Item>> {
     let mut renderer = Renderer::new(programs, discovery, report);
+    for (chart, file) in values {
+        renderer
+            .give_values(chart, file)
+            .with_context(|| format!("--values {}={}", chart.display(), file.display()))?;
+    }
     for path in paths {
         let is_stdin = path == Path::new("-");
         ensure!(!(is_stdin && std::io::stdin().is_terminal()), "-f - reads manifests from a pipe");
@@ -78,6 +86,12 @@ pub(crate) fn render(
             renderer.deploy(object, &origin)?;
         }
         renderer.deploy_pending()?;
+    }
+    renderer.ensure_going()?;
+    if let Some(chart) =
+        renderer.given_values.keys().find(|it| !renderer.used.contains(&it.join("Chart.yaml")))
+    {
+        bail!("--values: the chart {} is not among the files to check: add it with -f", chart.display());
     }
     Ok(renderer.items)
 }
@@ -105,7 +119,7 @@ impl Renderer<'_> {
         let (files, mut unlisted) = (graph.order(), BTreeSet::new());
         ensure!(!files.is_empty(), "it contains no YAML or JSON files");
         for (file, role) in files {
-            self.programs.ensure_running()?;
+            self.ensure_going()?;
             if self.used.contains(file) {
                 continue;
             }
@@ -127,7 +141,9 @@ impl Renderer<'_> {
                     self.kustomize(parent, &serde_json::json!({}), &Variables::default(), &origin)
                 }
                 Role::Helmfile => self.helmfile(file, &origin),
-                Role::Chart => self.install(&Release::of_folder(parent), &subject, &origin),
+                Role::Chart => {
+                    self.install(&Release::of_folder(parent), &subject, &origin).map_err(with_hint)
+                }
                 Role::Manifest => {
                     self.emit_file(file, &origin);
                     Ok(())
@@ -165,7 +181,7 @@ impl Renderer<'_> {
             self.deployed <= MAX_DEPLOYERS,
             "there are more than {MAX_DEPLOYERS} applications: check a subdirectory"
         );
-        let parent = Origin { application: Some(object.name.clone()), ..parent.clone() };
+        let parent = Origin { application: Some(shorten(&object.name, MAX_NAME_BYTES)), ..parent.clone() };
         let origin = Origin { depth: parent.depth + 1, namespace: None, is_lenient: false, ..parent.clone() };
         let (subject, gaps) = (parent.subject(&object), self.gaps);
         let rendered = match Deployer::of(&object.content) {
@@ -181,10 +197,22 @@ impl Renderer<'_> {
             }
         };
         match rendered {
-            Ok(()) if gaps == self.gaps => self.items.push(Item { is_deployer: true, ..parent.item(object) }),
+            Ok(()) if gaps == self.gaps => {
+                let mut item = parent.item(&object);
+                item.is_deployer = true;
+                self.add_item(item);
+            }
             Ok(()) => {}
             Err(error) => self.unrendered(&origin, &subject, &error),
         }
-        self.programs.ensure_running()
+        self.ensure_going()
+    }
+}
+
+/// For a chart that nothing installs, and that Helm has therefore rendered with its defaults.
+fn with_hint(error: anyhow::Error) -> anyhow::Error {
+    match error.to_string().starts_with("helm: ") {
+        true => anyhow!("{error:#}; if the chart needs values, pass --values CHART=FILE"),
+        false => error,
     }
 }

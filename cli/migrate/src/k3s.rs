@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use litek8s_manifests::Object;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::node::{pod_of, quoted};
-use crate::report::{Judgement, Verdict};
+use crate::node::quoted;
+use crate::report::{Judgement, Verdict, excerpt};
 use crate::{corefile, counterparts, labels, load_balancers, longhorn, network};
 
 /// The files in k3s' manifests folder whose work is built in.
@@ -22,6 +22,15 @@ const MARKS: [&str; 5] = [
     "apf.kubernetes.io/autoupdate-spec",
     "svccontroller.k3s.cattle.io/svcname",
     "helmcharts.helm.cattle.io/chart",
+];
+/// Parts of the paths by which pods reach or configure a container runtime.
+const RUNTIMES: [(&str, &str); 6] = [
+    ("containerd.sock", "containerd"),
+    ("run/k3s/containerd", "containerd"),
+    ("run/containerd", "containerd"),
+    ("/etc/cri/conf.d", "containerd"),
+    ("run/crio", "CRI-O"),
+    ("cri-dockerd.sock", "CRI socket"),
 ];
 pub(crate) const NEEDS_TRAEFIK: &str = "it needs Traefik, which is not bundled: install its chart";
 const TRAEFIK: &str = "Traefik is not bundled. Install it, with the valuesContent of your HelmChartConfig as --values:\n\
@@ -113,9 +122,8 @@ pub(crate) fn is_traefik(object: &Object) -> bool {
 }
 
 /// What an object expects of k3s.
-pub(crate) fn dependencies(object: &Object) -> Vec<Judgement> {
-    let spec = pod_of(&object.content).and_then(|pod| pod.spec);
-    let mut found = spec.map(|spec| of_pod(&spec)).unwrap_or_default();
+pub(crate) fn dependencies(object: &Object, pod: Option<&Pod>) -> Vec<Judgement> {
+    let mut found = pod.and_then(|pod| pod.spec.as_ref()).map(of_pod).unwrap_or_default();
     let annotated = &object.content["metadata"]["annotations"]["kubernetes.io/ingress.class"];
     let class = object.content["spec"].get("ingressClassName").unwrap_or(annotated);
     if matches!(object.kind.group.as_str(), "traefik.io" | "traefik.containo.us")
@@ -149,9 +157,9 @@ fn of_pod(spec: &PodSpec) -> Vec<Judgement> {
     }
     let mut found: Vec<Judgement> = spec.containers.iter().filter_map(load_balancers::of_container).collect();
     found.extend(spec.containers.iter().filter_map(longhorn::of_container));
-    for path in paths {
-        if path.contains("run/k3s/containerd") || path.ends_with("containerd.sock") {
-            found.push((Verdict::Blocked, format!("it mounts {path}, and nodes have no containerd")));
+    for path in paths.into_iter().map(excerpt) {
+        if let Some((_, runtime)) = RUNTIMES.iter().find(|(part, _)| path.contains(part)) {
+            found.push((Verdict::Blocked, format!("it mounts {path}, and nodes have no {runtime}")));
         } else if path.contains("/rancher/k3s") {
             found.push((
                 Verdict::Edit,

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::node::quoted;
 use crate::report::{Judgement, Verdict};
 
-const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+pub(crate) const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 /// k3s' servers have these too.
 const ROLES: [&str; 2] = ["node-role.kubernetes.io/master", "node-role.kubernetes.io/etcd"];
 /// The domains of labels and taints that programs set.

@@ -7,15 +7,18 @@
 //! k3s' unit and config.yaml ─► the daemons' parser ──────────────────────────┘
 //! ```
 //!
-//! It has no list of what is supported: the code that would run an object says so.
+//! Where it can, it asks the code that would run an object. `inert` lists what is accepted and has no effect.
 
 mod cilium_policies;
 mod cluster;
 mod corefile;
 mod counterparts;
 mod gitops;
+mod inert;
+mod item;
 mod json;
 mod k3s;
+mod kubelet_root;
 mod labels;
 mod load_balancers;
 mod longhorn;
@@ -33,13 +36,13 @@ mod variables;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use futures::future::BoxFuture;
 use litek8s_command::ClientArgs;
 use litek8s_command::output::Output;
 use tokio_util::sync::CancellationToken;
 
-use objects::Item;
+use item::Item;
 use report::Report;
 pub use report::{Finding, Verdict};
 use server::Server;
@@ -74,6 +77,10 @@ struct Check {
     /// Check the flags in this systemd unit
     #[arg(long, value_name = "FILE")]
     k3s_unit: Option<PathBuf>,
+    /// Render the chart in the directory CHART with the values in FILE, as for the root chart of
+    /// Argo CD that you install by hand; may be repeated
+    #[arg(long, value_name = "CHART=FILE", requires = "filename", value_parser = chart_and_file)]
+    values: Vec<(PathBuf, PathBuf)>,
     /// Do not download charts or remote Kustomize bases
     #[arg(long)]
     offline: bool,
@@ -87,6 +94,12 @@ struct Check {
     output: Output,
 }
 
+fn chart_and_file(text: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
+    let (chart, file) =
+        text.split_once('=').context("write the chart's directory, `=`, and the file of values")?;
+    Ok((chart.into(), file.into()))
+}
+
 impl Command {
     /// Prints the report.
     ///
@@ -94,7 +107,11 @@ impl Command {
     /// When a source cannot be read, something needs an edit, cannot move or was not rendered, or nothing was judged.
     pub fn run(self, parser: Parser, interrupt: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         let Action::Check(check) = self.action;
-        Box::pin(check.run(parser, interrupt))
+        Box::pin(async move {
+            // On the main thread, each request to the temporary server would wake another thread twice.
+            let checked = tokio::spawn(check.run(parser, interrupt)).await?;
+            checked.map_err(|error| anyhow!(report::excerpt(&format!("{error:#}"))))
+        })
     }
 }
 
@@ -123,7 +140,7 @@ impl Check {
                 Err(error) if is_bare && self.client.kubeconfig.is_none() && !report.sources.is_empty() => {
                     report.add(Finding::new(Verdict::Unchecked, "the cluster", format!("{error:#}")));
                 }
-                listed => items.extend(listed?.into_iter().map(Item::of_cluster)),
+                listed => items.extend(listed?),
             }
         }
         if !items.is_empty() || !self.filename.is_empty() {
@@ -148,10 +165,12 @@ impl Check {
         mut report: Report,
         interrupt: &CancellationToken,
     ) -> anyhow::Result<Report> {
-        let (paths, discovery) = (self.filename.clone(), server.discovery().await?);
+        let (paths, values, discovery) =
+            (self.filename.clone(), self.values.clone(), server.discovery().await?);
         let programs = gitops::Programs::new(self.offline, interrupt.clone())?;
-        let render =
-            move || gitops::render(&paths, programs, discovery, &mut report).map(|items| (items, report));
+        let render = move || {
+            gitops::render(&paths, &values, programs, discovery, &mut report).map(|items| (items, report))
+        };
         let (mut items, mut report) = tokio::task::spawn_blocking(render).await??;
         items.extend(listed);
         interrupt

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::PodSpec;
 use litek8s_manifests::Object;
+use serde_json::Value;
 
 use crate::report::{Judgement, Verdict};
 use crate::{cilium_policies, counterparts, multus};
@@ -10,7 +11,14 @@ const PLUGINS: [&str; 5] = ["cilium", "calico", "tigera-operator", "flannel", "k
 const MULTUS_CHARTS: [&str; 3] = ["multus", "multus-cni", "rke2-multus"];
 const MULTUS: &str = "Multus' features are built in: leave Multus out, and keep its NetworkAttachmentDefinitions \
  (docs/networking/pod-on-lan.md)";
-const GROUPS: [&str; 4] = ["cilium.io", "projectcalico.org", "crd.projectcalico.org", "operator.tigera.io"];
+const GROUPS: [&str; 6] = [
+    "cilium.io",
+    "projectcalico.org",
+    "crd.projectcalico.org",
+    "operator.tigera.io",
+    "crd.antrea.io",
+    "kubeovn.io",
+];
 const PLUGIN: &str = "litek8s does not support other network plugins: leave it out. The mesh connects pods, NetworkPolicy \
  and ClusterNetworkPolicy are built in, and a VipNetwork announces addresses, by ARP or BGP";
 const CHAINED: &str = "it adds a CNI plugin to every pod, and nodes do not read /etc/cni";
@@ -73,8 +81,11 @@ pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
             let advice = [counterpart(kind), caveat].concat();
             return Some((Verdict::Edit, counterparts::with_objects(&advice, &counterparts::of(object))));
         }
-        (_, "Gateway" | "Ingress")
-            if spec["gatewayClassName"] == "cilium" || spec["ingressClassName"] == "cilium" =>
+        ("policy.networking.k8s.io", kind @ ("AdminNetworkPolicy" | "BaselineAdminNetworkPolicy")) => {
+            counterpart(kind)
+        }
+        (_, "Gateway" | "GatewayClass" | "Ingress" | "IngressClass")
+            if is_served_by_cilium(&object.content) =>
         {
             "Cilium serves it, and Cilium does not run on litek8s: install another controller, and \
              use that controller's class"
@@ -88,6 +99,15 @@ pub(crate) fn of_object(object: &Object) -> Option<Judgement> {
         }
     };
     Some((Verdict::Edit, advice.to_owned()))
+}
+
+fn is_served_by_cilium(object: &Value) -> bool {
+    let (spec, annotations) = (&object["spec"], &object["metadata"]["annotations"]);
+    [&spec["gatewayClassName"], &spec["ingressClassName"], &annotations["kubernetes.io/ingress.class"]]
+        .into_iter()
+        .any(|class| class == "cilium")
+        || spec["controllerName"] == "io.cilium/gateway-controller"
+        || spec["controller"] == "cilium.io/ingress-controller"
 }
 
 fn counterpart(kind: &str) -> &'static str {

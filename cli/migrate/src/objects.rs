@@ -1,78 +1,50 @@
 //! Takes each object past the checks in turn. It demands no edit for a refusal that an unread value may have caused.
 
 use anyhow::Context;
+use k8s_openapi::api::core::v1::Pod;
 use litek8s_manifests::Object;
 use serde_json::Value;
 
+use crate::item::Item;
 use crate::json::{any_string, strings_mut};
-use crate::multus::Networks;
+use crate::multus::{self, Networks};
 use crate::operators::{self, Unattended};
-use crate::report::{Cause, Finding, Judgement, Report, Verdict};
+use crate::report::{Cause, Finding, Judgement, Report, Verdict, excerpt};
 use crate::server::{Response, STORED, Server};
 use crate::variables::UNKNOWN;
-use crate::{k3s, labels, longhorn, node};
-
-/// An object, and where it is from.
-pub(crate) struct Item {
-    pub(crate) object: Object,
-    pub(crate) subject: String,
-    pub(crate) application: Option<String>,
-    /// Whether patches or values that may change it were not read.
-    pub(crate) is_partial: bool,
-    /// Whether Helm or Argo CD applies it, which let a server drop unknown fields.
-    pub(crate) is_lenient: bool,
-    /// Whether it names other objects, which are items too.
-    pub(crate) is_deployer: bool,
-}
-
-impl Item {
-    pub(crate) fn of_cluster(object: Object) -> Self {
-        Self {
-            subject: subject(&object),
-            object,
-            application: None,
-            is_partial: false,
-            is_lenient: false,
-            is_deployer: false,
-        }
-    }
-}
-
-/// `KIND NAMESPACE/NAME`.
-pub(crate) fn subject(object: &Object) -> String {
-    let namespace = object.namespace().map(|name| format!("{name}/")).unwrap_or_default();
-    format!("{} {namespace}{}", object.kind.kind, object.name)
-}
+use crate::{inert, k3s, kubelet_root, labels, longhorn, node};
 
 pub(crate) async fn check(
     mut items: Vec<Item>,
     server: &mut Server,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    items.sort_by_key(|item| {
-        STORED.iter().position(|kind| *kind == item.object.kind.kind).unwrap_or(STORED.len())
-    });
-    let networks = Networks::among(items.iter().map(|item| &item.object));
-    let unattended = Unattended::among(items.iter().map(|item| &item.object));
+    items.sort_by_key(|item| STORED.iter().position(|kind| *kind == item.kind).unwrap_or(STORED.len()));
+    let networks = Networks::among(of_kinds(&items, &[multus::KIND]));
+    let unattended = Unattended::among(of_kinds(&items, &operators::EVIDENCE));
     // That of a running cluster may be k3s' own.
-    let has_traefik = items.iter().any(|item| item.application.is_some() && k3s::is_traefik(&item.object));
+    let rendered = items.iter().filter(|item| item.application.is_some());
+    let has_traefik = of_kinds(rendered, &["IngressClass"]).any(|class| k3s::is_traefik(&class));
     for item in items {
-        if k3s::is_packaged(&item.object) {
+        // The server answers without waiting, so nothing else would let an interrupt through.
+        tokio::task::coop::consume_budget().await;
+        let (subject, application) = (&item.subject, item.application.as_deref());
+        let failed = || format!("failed to check {subject}");
+        let object = item.object().with_context(failed)?;
+        if k3s::is_packaged(&object) {
             report.not_needed += 1;
             continue;
         }
-        let (subject, application) = (&item.subject, item.application.as_deref());
-        let (mut judgements, gap) =
-            judge(&item, server).await.with_context(|| format!("failed to check {subject}"))?;
-        judgements.extend(networks.of_workload(&item.object));
+        let pod = node::pod_of(&object.content);
+        let (mut judgements, gap) = judge(&item, &object, pod.as_ref(), server).await.with_context(failed)?;
+        judgements.extend(pod.and_then(|pod| networks.of_pod(pod, object.namespace())));
         judgements.retain(|(_, advice)| !(has_traefik && advice == k3s::NEEDS_TRAEFIK));
-        let is_unattended =
-            || unattended.of(&item.object).filter(|_| judgements.is_empty() && !item.is_deployer);
+        let is_unattended = || unattended.of(&object).filter(|_| judgements.is_empty() && !item.is_deployer);
         match gap.or_else(|| Some((Cause::NoOperator, is_unattended()?))) {
             // What it applies stands for it.
             Some((Cause::NoDefinition, _)) if item.is_deployer => {}
             Some((cause, advice)) => report.add(Finding::unchecked(cause, subject, advice).of(application)),
-            None if judgements.is_empty() => report.add_working(&item.object.kind.kind, application),
+            None if judgements.is_empty() => report.add_working(&item.kind, application),
             None => {}
         }
         for judgement in judgements {
@@ -84,12 +56,21 @@ pub(crate) async fn check(
     Ok(())
 }
 
+/// An item that cannot be read fails when its own turn comes.
+fn of_kinds<'a>(items: impl IntoIterator<Item = &'a Item>, kinds: &[&str]) -> impl Iterator<Item = Object> {
+    items
+        .into_iter()
+        .filter(move |item| kinds.contains(&item.kind.as_str()))
+        .filter_map(|item| item.object().ok())
+}
+
 /// What is known of an object, and why that is not all.
 async fn judge(
     item: &Item,
+    object: &Object,
+    pod: Option<&Pod>,
     server: &mut Server,
 ) -> anyhow::Result<(Vec<Judgement>, Option<(Cause, String)>)> {
-    let object = &item.object;
     if object.kind.group.is_empty() && object.kind.kind == "Node" {
         return Ok((labels::of_node(&object.content), None));
     }
@@ -125,6 +106,15 @@ async fn judge(
             }
             judgements.extend(judge_on_node(object.content.clone()));
         }
+        Response::Taken(why) => {
+            let remedy = match object.kind.kind.as_str() {
+                "StorageClass" => "rename yours, or give every server --disable-local-storage",
+                _ => "rename yours, or leave it out",
+            };
+            let advice =
+                format!("litek8s has a built-in object of this name: {remedy}. The server says: {why}");
+            judgements.push((Verdict::Edit, advice));
+        }
         Response::UnknownKind => match unknown_kind(object, &server.other_versions(object).await?) {
             Some(advice) => judgements.push((Verdict::Edit, advice)),
             None => {
@@ -135,10 +125,21 @@ async fn judge(
             }
         },
     }
-    judgements.extend(k3s::dependencies(object));
     // The values of a deployer are judged in the objects that it applies.
-    judgements.extend(operators::needs(object).filter(|_| !item.is_deployer));
+    if !item.is_deployer {
+        judgements.extend(judge_meaning(object, pod));
+    }
     Ok((judgements, gap))
+}
+
+/// What no server can tell: whether the things that an object counts on exist here.
+pub(crate) fn judge_meaning(object: &Object, pod: Option<&Pod>) -> Vec<Judgement> {
+    let mut found = k3s::dependencies(object, pod);
+    found.extend(operators::needs(object));
+    found.extend(inert::of_object(object));
+    found.extend(pod.into_iter().flat_map(inert::of_pod));
+    found.extend(kubelet_root::judge(&object.content).filter(|_| object.kind.kind != "Secret"));
+    found
 }
 
 /// In a Corefile an unknown value is a name or an address, and an address passes as both.
@@ -157,7 +158,7 @@ fn is_template(content: &Value, refusal: &str) -> bool {
 
 /// The edit that an object needs, unless only its definition is missing.
 fn unknown_kind(object: &Object, other_versions: &[String]) -> Option<String> {
-    let (version, group) = (object.kind.api_version(), &object.kind.group);
+    let (version, group) = (excerpt(&object.kind.api_version()), &object.kind.group);
     if other_versions.is_empty() {
         (!group.contains('.')).then(|| format!("Kubernetes has no such kind in {version}"))
     } else {

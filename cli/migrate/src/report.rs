@@ -7,10 +7,14 @@ use std::fmt;
 
 use anyhow::ensure;
 use litek8s_command::output::{indented, printable};
+use litek8s_manifests::shorten;
 use serde::Serialize;
 
 /// With more findings than this, those of applications are summarised.
 const MAX_LISTED: usize = 10;
+/// The longest error or subject, and the longest line of any other advice. Only bad input reaches them.
+const MAX_EXCERPT_BYTES: usize = 600;
+const MAX_LINE_BYTES: usize = 2000;
 /// What precedes the error in the advice of a [`Cause::NotRendered`]. The summary shows only the error.
 pub(crate) const NOT_RENDERED_PREFIX: &str = "it is not rendered: ";
 
@@ -84,7 +88,23 @@ pub struct Finding {
 impl Finding {
     /// `subject` names an object or a setting, and `advice` says why and what to do.
     pub fn new(verdict: Verdict, subject: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { verdict, application: None, subject: subject.into(), advice: advice.into(), cause: None }
+        let (subject, advice): (String, String) = (subject.into(), advice.into());
+        let line = |text: &str| if text.len() > MAX_LINE_BYTES { excerpt(text) } else { text.to_owned() };
+        let advice = match advice.split_once(":\n") {
+            _ if verdict == Verdict::Unchecked => excerpt(&advice),
+            // A command or an object follows, which may have many lines.
+            Some((words, block)) => {
+                format!("{}:\n{}", line(words), Vec::from_iter(block.split('\n').map(line)).join("\n"))
+            }
+            None => line(&advice),
+        };
+        Self {
+            verdict,
+            application: None,
+            subject: shorten(&subject, MAX_EXCERPT_BYTES),
+            advice,
+            cause: None,
+        }
     }
 
     pub(crate) fn unchecked(cause: Cause, subject: impl Into<String>, advice: impl Into<String>) -> Self {
@@ -94,6 +114,20 @@ impl Finding {
     pub(crate) fn of(self, application: Option<&str>) -> Self {
         Self { application: application.map(str::to_owned), ..self }
     }
+
+    /// About how many bytes of memory it takes.
+    pub(crate) fn footprint(&self) -> usize {
+        size_of::<Self>()
+            + self.application.as_ref().map_or(0, String::len)
+            + self.subject.len()
+            + self.advice.len()
+    }
+}
+
+/// An error, or a value from the input, as one line of a limited length.
+pub(crate) fn excerpt(text: &str) -> String {
+    let text = shorten(text, 4 * MAX_LINE_BYTES);
+    shorten(&printable(&litek8s_daemon::message::readable(&text)), MAX_EXCERPT_BYTES)
 }
 
 /// A finding without its subject.
@@ -225,6 +259,19 @@ mod tests {
         report.add(Finding::new(Verdict::Edit, "a\u{1b}[2J\nCannot move:", "b\r\nCannot move:"));
         let text = report.to_string();
         assert!(text.ends_with("\n  a\\u{1b}[2J\\nCannot move:\n      b\\r\n      Cannot move:\n"), "{text}");
+    }
+
+    #[test]
+    fn a_finding_quotes_little_of_a_long_value_and_keeps_its_objects_whole() {
+        let (long, objects) = ("ü\n".repeat(100_000), format!("apply this:\n{}", "- a: b\n".repeat(1000)));
+        for verdict in [Verdict::Edit, Verdict::Unchecked] {
+            let finding = Finding::new(verdict, &long, format!("it mounts {long}, which is wrong"));
+            assert!(finding.footprint() < 1500 && !finding.advice.contains('\n'), "{finding:?}");
+            assert!(
+                finding.advice.starts_with("it mounts ü") && finding.advice.ends_with(", which is wrong")
+            );
+        }
+        assert_eq!(Finding::new(Verdict::Edit, "a", &objects).advice, objects);
     }
 
     #[test]

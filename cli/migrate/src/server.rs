@@ -1,18 +1,22 @@
 //! A real API server on loopback, in a temporary directory and without nodes. Objects are sent as dry runs, except the
 //! few that others depend on. It stores no webhook, so it calls nobody.
 
+mod direct;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{anyhow, bail};
 use clap::{Args, FromArgMatches};
+use http::{Method, StatusCode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::Client;
 use litek8s_apiserver::options::Options;
 use litek8s_client::transport;
 use litek8s_manifests::Object;
+use litek8s_protocol::local_path;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -20,11 +24,15 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{api_path, resources};
+use crate::operators::own_definition;
+use crate::report::excerpt;
+use direct::Direct;
 
 /// The kinds that admission looks up, in the order in which they are stored.
 pub(crate) const STORED: [&str; 5] =
     ["Namespace", DEFINITION, "PriorityClass", "RuntimeClass", "ServiceAccount"];
 const DEFINITION: &str = "CustomResourceDefinition";
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// Both address families, so that no Service is refused for a range, which is a setting.
 const FLAGS: &str = "apiserver --listen=127.0.0.1:0 --node-name=check --shutdown-grace=0 \
                      --service-cidr=10.43.0.0/16,fd00:43::/112 --cluster-cidr=10.42.0.0/16,fd00:42::/56 --data-dir";
@@ -35,6 +43,8 @@ pub(crate) enum Response {
     /// The object with its defaults.
     Accepted(Value),
     Refused(String),
+    /// Every cluster has an object of its name, which cannot be changed into it.
+    Taken(String),
     UnknownKind,
 }
 
@@ -51,6 +61,9 @@ pub(crate) struct Discovery {
 
 pub(crate) struct Server {
     client: Client,
+    direct: Direct,
+    /// The paths of the objects that the check has stored.
+    stored: BTreeSet<String>,
     /// By API version.
     resources: BTreeMap<String, Vec<APIResource>>,
     /// The API versions of each group. A new definition clears it.
@@ -75,9 +88,12 @@ impl Server {
         config.proxy_url = None;
         let (client, readiness, shutdown) =
             (transport::client(config)?, server.readiness(), CancellationToken::new());
+        let direct = Direct::new(&server);
         let (task, deadline) = (tokio::spawn(server.run(None, shutdown.clone())), Instant::now() + TIMEOUT);
-        let this = Self {
+        let mut this = Self {
             client,
+            direct,
+            stored: BTreeSet::new(),
             resources: BTreeMap::new(),
             versions: BTreeMap::new(),
             definitions: BTreeMap::new(),
@@ -85,21 +101,26 @@ impl Server {
             task,
             _directory: directory,
         };
-        loop {
+        let started = loop {
             let state = readiness();
             match state {
-                Ok(()) => return Ok(this),
+                Ok(()) => break this.direct.log_in(&this.client).await,
                 Err(why) if this.task.is_finished() || Instant::now() > deadline => {
-                    let _ = timeout(TIMEOUT, this.stop()).await;
-                    bail!("{why}")
+                    break Err(anyhow!("{why}"));
                 }
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
+        };
+        if let Err(error) = started {
+            let _ = timeout(TIMEOUT, this.stop()).await;
+            return Err(error);
         }
+        Ok(this)
     }
 
     pub(crate) async fn stop(self) {
         self.shutdown.cancel();
+        drop(self.direct);
         // Its data is thrown away, so it does not matter how it ends.
         let _ = self.task.await;
     }
@@ -149,26 +170,51 @@ impl Server {
     /// What the server says to the creation of an object. Unless `is_lenient`, it refuses unknown fields.
     pub(crate) async fn judge(&mut self, object: &Object, is_lenient: bool) -> anyhow::Result<Response> {
         let (version, kind) = (object.kind.api_version(), object.kind.kind.as_str());
+        if self.resource(&version, kind).await?.is_none() {
+            self.provide_definition(object).await?;
+        }
         let Some(resource) = self.resource(&version, kind).await? else { return Ok(Response::UnknownKind) };
         let (mut path, content) = (api_path(&version), portable(object));
         if resource.namespaced {
             let namespace = object.namespace().unwrap_or("default");
             // Manifests count on these, and Helm or another file makes them.
-            self.provide("/api/v1/namespaces", namespace).await?;
+            self.provide("/api/v1/namespaces", namespace, json!({})).await?;
             if kind == "Pod" {
                 let account = content["spec"]["serviceAccountName"].as_str().unwrap_or("default");
-                self.provide(&format!("/api/v1/namespaces/{namespace}/serviceaccounts"), account).await?;
+                self.provide(&format!("/api/v1/namespaces/{namespace}/serviceaccounts"), account, json!({}))
+                    .await?;
             }
             path = format!("{path}/namespaces/{namespace}");
         }
         let path = format!("{path}/{}", resource.name);
+        if kind == "StorageClass" {
+            // A cluster gets it with its first node.
+            let class =
+                json!({"provisioner": local_path::PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer"});
+            self.provide(&path, local_path::CLASS, class).await?;
+        }
         let dry_run = if STORED.contains(&kind) { "" } else { "&dryRun=All" };
         let validation = if is_lenient { "Ignore" } else { "Strict" };
-        let response = self.post(&format!("{path}?fieldValidation={validation}{dry_run}"), content).await?;
+        let (query, own) =
+            (format!("fieldValidation={validation}{dry_run}"), format!("{path}/{}", object.name));
+        let response = match self.direct.send(Method::POST, &format!("{path}?{query}"), &content).await? {
+            // The name is checked after all else. The address families of the built-in Services are a setting.
+            (StatusCode::CONFLICT, _)
+                if kind == "Service" || (dry_run.is_empty() && self.stored.contains(&own)) =>
+            {
+                Response::Accepted(content)
+            }
+            (StatusCode::CONFLICT, _) => {
+                let patched = self.direct.send(Method::PATCH, &format!("{own}?dryRun=All"), &content).await?;
+                response(patched, Response::Taken)
+            }
+            created => {
+                self.stored.extend((created.0.is_success() && dry_run.is_empty()).then(|| own.clone()));
+                response(created, Response::Refused)
+            }
+        };
         if kind == DEFINITION && matches!(response, Response::Accepted(_)) {
-            let settled =
-                tokio::time::timeout(TIMEOUT, self.await_definition(format!("{path}/{}", object.name)));
-            settled.await.context("it was not established in time")??;
+            self.await_definition(&own).await?;
             let spec = &object.content["spec"];
             let [group, kind] =
                 [&spec["group"], &spec["names"]["kind"]].map(|it| it.as_str().unwrap_or_default().to_owned());
@@ -196,39 +242,50 @@ impl Server {
             .cloned())
     }
 
-    async fn provide(&self, path: &str, name: &str) -> anyhow::Result<()> {
-        self.post(path, json!({"metadata": {"name": name}})).await.map(drop)
+    /// This server runs no controllers, which would install the definitions of litek8s' own kinds.
+    async fn provide_definition(&mut self, object: &Object) -> anyhow::Result<()> {
+        let Some(definition) = own_definition(object) else { return Ok(()) };
+        let name = definition.metadata.name.as_deref().unwrap_or_default();
+        self.provide(DEFINITIONS, name, serde_json::to_value(definition)?).await?;
+        self.await_definition(&format!("{DEFINITIONS}/{name}")).await?;
+        self.resources.remove(&object.kind.api_version());
+        self.versions.clear();
+        Ok(())
     }
 
-    async fn post(&self, path: &str, content: Value) -> anyhow::Result<Response> {
-        let request = http::Request::post(path).header(http::header::CONTENT_TYPE, "application/json");
-        let Ok(request) = request.body(serde_json::to_vec(&content)?) else {
-            return Ok(Response::Refused("the name of its namespace is not valid".to_owned()));
-        };
-        match self.client.request::<Value>(request).await {
-            Ok(stored) => Ok(Response::Accepted(stored)),
-            // The name is checked after all else.
-            Err(kube::Error::Api(status)) if status.code == 409 => Ok(Response::Accepted(content)),
-            Err(kube::Error::Api(status)) => Ok(Response::Refused(status.message)),
-            Err(error) => Err(error.into()),
+    /// Creates an object that others count on, once.
+    async fn provide(&mut self, path: &str, name: &str, mut content: Value) -> anyhow::Result<()> {
+        if self.stored.insert(format!("{path}/{name}")) {
+            content["metadata"]["name"] = name.into();
+            self.direct.send(Method::POST, path, &content).await?;
         }
+        Ok(())
     }
 
     /// Waits until a definition is served, or its names are refused.
-    async fn await_definition(&self, path: String) -> anyhow::Result<()> {
+    async fn await_definition(&self, path: &str) -> anyhow::Result<()> {
         let is_final = |condition: &Value| {
             let state = (condition["type"].as_str(), condition["status"].as_str());
             matches!(state, (Some("Established"), Some("True")) | (Some("NamesAccepted"), Some("False")))
         };
-        loop {
-            let request = http::Request::get(&path).body(Vec::new())?;
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            let request = http::Request::get(path).body(Vec::new())?;
             let definition: Value = self.client.request(request).await?;
             if definition["status"]["conditions"].as_array().is_some_and(|all| all.iter().any(is_final)) {
                 return Ok(());
             }
             sleep(POLL_INTERVAL).await;
         }
+        bail!("its definition was not established in time")
     }
+}
+
+fn response((status, body): (StatusCode, Value), refusal: fn(String) -> Response) -> Response {
+    if status.is_success() {
+        return Response::Accepted(body);
+    }
+    refusal(excerpt(body["message"].as_str().unwrap_or(status.as_str())))
 }
 
 /// The object without what only its own cluster could accept.

@@ -10,10 +10,8 @@ fn advice(api_version: &str, kind: &str, mut content: Value) -> String {
         content["metadata"]["name"] = "a".into();
     }
     let object = litek8s_manifests::object(content).unwrap();
-    let others = || {
-        [node::judge(&object.content), k3s::dependencies(&object), Vec::from_iter(operators::needs(&object))]
-            .concat()
-    };
+    let pod = node::pod_of(&object.content);
+    let others = || [node::judge(&object.content), objects::judge_meaning(&object, pod.as_ref())].concat();
     format!("{:?}", k3s::replacement(&object).map_or_else(others, |one| vec![one]))
 }
 
@@ -55,6 +53,54 @@ fn what_an_operator_needs_from_a_node_counts() {
         "Blocked",
     );
     assert_eq!(advice("kyverno.io/v1", "ClusterPolicy", json!({})), "[]");
+}
+
+#[test]
+fn what_is_stored_and_has_no_effect_does_not_work() {
+    let class = |content: Value| advice("storage.k8s.io/v1", "StorageClass", content);
+    let claim = |spec: Value| advice("v1", "PersistentVolumeClaim", json!({"spec": spec}));
+    let pod = |container: Value| advice("v1", "Pod", json!({"spec": {"containers": [container]}}));
+    let provisioner =
+        |args: Value| pod(json!({"name": "a", "image": "rancher/local-path-provisioner:v1", "args": args}));
+    let socket =
+        json!({"spec": {"volumes": [{"name": "a", "hostPath": {"path": "/var/run/crio/crio.sock"}}]}});
+    let shaped = json!({"metadata": {"annotations": {"kubernetes.io/egress-bandwidth": "1M"}}});
+    let proxy = json!({"metadata": {"name": "kube-proxy", "namespace": "kube-system"}});
+    let gateways = json!({"spec": {"controllerName": "io.cilium/gateway-controller"}});
+    for (text, words) in [
+        (advice("resource.k8s.io/v1", "DeviceClass", json!({})), "dynamic resource allocation"),
+        (advice("policy.networking.k8s.io/v1alpha1", "AdminNetworkPolicy", json!({})), "does not enforce it"),
+        (advice("gateway.networking.k8s.io/v1", "GatewayClass", gateways), "another controller"),
+        (advice("v1", "Pod", socket), "no CRI-O"),
+        (advice("v1", "Pod", shaped), "does not read the annotation"),
+        (advice("v1", "ConfigMap", proxy), "nothing reads it"),
+        (class(json!({"provisioner": "kubernetes.io/rbd"})), "use a CSI driver"),
+        (class(json!({"provisioner": "kubernetes.io/no-provisioner"})), "[]"),
+        (class(json!({"provisioner": "rancher.io/local-path"})), "WaitForFirstConsumer"),
+        (claim(json!({"storageClassName": "local-path", "accessModes": ["ReadWriteMany"]})), "ReadWriteMany"),
+        (claim(json!({"storageClassName": "nfs", "accessModes": ["ReadWriteMany"]})), "[]"),
+        (pod(json!({"name": "a", "image": "registry.k8s.io/kube-proxy:v1.37.0"})), "leave it out"),
+        (provisioner(json!([])), "--disable-local-storage"),
+        (provisioner(json!(["--provisioner-name", "cluster.local/own"])), "[]"),
+    ] {
+        has(&text, words);
+    }
+}
+
+#[test]
+fn only_a_role_that_is_not_for_people_shows_an_operator() {
+    let object = |version: &str, kind: &str, mut content: Value| {
+        json::merge(&mut content, &json!({"apiVersion": version, "kind": kind, "metadata": {"name": "a"}}));
+        litek8s_manifests::object(content).unwrap()
+    };
+    for (label, has_operator) in [("app", true), ("rbac.authorization.k8s.io/aggregate-to-view", false)] {
+        let role = json!({"metadata": {"labels": {label: "true"}}, "rules": [{"apiGroups": ["netwrangler.dev"], "verbs": ["list"]}]});
+        let definition =
+            object("v1", "CustomResourceDefinition", json!({"spec": {"group": "netwrangler.dev"}}));
+        let unattended = operators::Unattended::among([definition, object("v1", "Role", role)].into_iter());
+        assert_eq!(unattended.of(&object("netwrangler.dev/v1", "Gadget", json!({}))).is_none(), has_operator);
+        assert_eq!(unattended.of(&object("netwrangler.dev/v1", "VipNetwork", json!({}))), None);
+    }
 }
 
 #[test]
@@ -116,7 +162,7 @@ fn a_network_of_another_namespace_needs_a_grant() {
         "spec": {"config": r#"{"type": "macvlan"}"#}});
     let definition = litek8s_manifests::object(definition).unwrap();
     has(&format!("{:?}", k3s::replacement(&definition)), "Note, \"its nodes need the CNI plugins macvlan");
-    let networks = multus::Networks::among([&definition].into_iter());
+    let networks = multus::Networks::among([definition].into_iter());
     for (namespace, selection, verdict) in [
         ("net", "lan", None),
         ("home", "net/lan", None),
@@ -125,9 +171,8 @@ fn a_network_of_another_namespace_needs_a_grant() {
         ("net", r#"[{"name": "lan", "cni-args": {}}]"#, Some(Verdict::Edit)),
     ] {
         let metadata = json!({"name": "a", "namespace": namespace, "annotations": {"k8s.v1.cni.cncf.io/networks": selection}});
-        let pod = litek8s_manifests::object(json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata}))
-            .unwrap();
-        assert_eq!(networks.of_workload(&pod).map(|(verdict, _)| verdict), verdict, "{selection}");
+        let pod = node::pod_of(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata})).unwrap();
+        assert_eq!(networks.of_pod(pod, Some(namespace)).map(|(verdict, _)| verdict), verdict, "{selection}");
     }
 }
 

@@ -22,11 +22,12 @@ impl Variables {
         self.values.is_empty() && !self.is_incomplete
     }
 
-    pub(crate) fn substitute(&self, text: &str) -> anyhow::Result<String> {
-        self.substitute_at(text, 0)
+    /// `added` counts the bytes that variables have put into all documents of one build.
+    pub(crate) fn substitute(&self, text: &str, added: &mut usize) -> anyhow::Result<String> {
+        self.substitute_at(text, 0, added)
     }
 
-    fn substitute_at(&self, mut text: &str, depth: usize) -> anyhow::Result<String> {
+    fn substitute_at(&self, mut text: &str, depth: usize, added: &mut usize) -> anyhow::Result<String> {
         ensure!(depth <= MAX_NESTING, "its variables are nested more than {MAX_NESTING} deep");
         let mut result = String::new();
         while let Some((before, after)) = text.split_once('$') {
@@ -37,13 +38,11 @@ impl Variables {
                 continue;
             };
             let Some(end) = closing_brace(inner) else { anyhow::bail!("a variable lacks its closing brace") };
-            let expression = self.substitute_at(&inner[..end], depth + 1)?;
-            result.push_str(self.expand(&expression).as_deref().unwrap_or(UNKNOWN));
-            ensure!(
-                result.len() <= MAX_BYTES,
-                "with its variables substituted, it is larger than {} MiB",
-                MAX_BYTES >> 20
-            );
+            let expression = self.substitute_at(&inner[..end], depth + 1, added)?;
+            let value = self.expand(&expression).unwrap_or_else(|| UNKNOWN.to_owned());
+            *added += value.len();
+            ensure_within_limit(*added)?;
+            result.push_str(&value);
             text = &inner[end + 1..];
         }
         Ok(result + text)
@@ -66,6 +65,11 @@ impl Variables {
             _ => edit(&value, operation),
         }
     }
+}
+
+pub(crate) fn ensure_within_limit(added: usize) -> anyhow::Result<()> {
+    ensure!(added <= MAX_BYTES, "its variables expand to more than {} MiB", MAX_BYTES >> 20);
+    Ok(())
 }
 
 /// Bash's substring, replacement and trimming, without patterns.
@@ -105,6 +109,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_limit_holds_for_all_documents_together() {
+        let variables =
+            Variables { values: [("A".to_owned(), "x".repeat(1 << 20))].into(), is_incomplete: false };
+        let mut added = 0;
+        assert_eq!((0..100).take_while(|_| variables.substitute("${A}", &mut added).is_ok()).count(), 16);
+    }
+
+    #[test]
     fn expressions_are_expanded_or_unknown() {
         let values = [("A", "a.b.c"), ("SECRET", UNKNOWN)].map(|(name, it)| (name.to_owned(), it.to_owned()));
         let mut variables = Variables { values: values.into(), is_incomplete: false };
@@ -116,11 +128,11 @@ mod tests {
             ("${A%%.*}", UNKNOWN),
             ("${Aü}", UNKNOWN),
         ] {
-            assert_eq!(variables.substitute(text).unwrap(), expected);
+            assert_eq!(variables.substitute(text, &mut 0).unwrap(), expected);
         }
         variables.is_incomplete = true;
-        assert_eq!(variables.substitute("${UNSET}").unwrap(), UNKNOWN);
-        assert!(variables.substitute("${A").is_err());
-        assert!(variables.substitute(&("${A:=".repeat(99) + &"}".repeat(99))).is_err());
+        assert_eq!(variables.substitute("${UNSET}", &mut 0).unwrap(), UNKNOWN);
+        assert!(variables.substitute("${A", &mut 0).is_err());
+        assert!(variables.substitute(&("${A:=".repeat(99) + &"}".repeat(99)), &mut 0).is_err());
     }
 }

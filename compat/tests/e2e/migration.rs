@@ -2,6 +2,8 @@
 
 #[path = "migration/gitops.rs"]
 mod gitops;
+#[path = "migration/limits.rs"]
+mod limits;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -87,6 +89,7 @@ async fn a_lab_with_cilium_is_told_what_it_loses_and_gets_objects_that_work() ->
         ("edit", "disable-kube-proxy", "no Service answers"),
         ("edit", "disable-network-policy", "no NetworkPolicy is enforced"),
         ("edit", "CiliumNetworkPolicy", "mail.example.org"),
+        ("edit", "CiliumNetworkPolicy shop/entities", "`host` needs no rule"),
         ("edit", "CiliumLoadBalancerIPPool", "192.0.2.50-192.0.2.59"),
         ("edit", "CiliumBGPClusterConfig", "rack: one"),
         ("note", "IPAddressPool guests", "198.51.100.40-198.51.100.49"),
@@ -104,7 +107,7 @@ async fn a_lab_with_cilium_is_told_what_it_loses_and_gets_objects_that_work() ->
     cluster.kubectl.ok(&["create", "namespace", "shop"])?;
     eventually("the printed objects to be accepted", || cluster.kubectl.apply(&printed))?;
     let stored = cluster.kubectl.ok(&["get", "netpol,cnp,vipnetworks,bgppeers", "-A", "-o", "name"])?;
-    ensure!(stored.lines().count() == 7, "{stored}");
+    ensure!(stored.lines().count() == 10, "{stored}");
 
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: operator}, \
         rules: [{apiGroups: [example.org], resources: [gadgets], verbs: [watch]}]}";
@@ -116,6 +119,22 @@ async fn a_lab_with_cilium_is_told_what_it_loses_and_gets_objects_that_work() ->
         "{output:?}"
     );
     cluster.passed()
+}
+
+#[test]
+fn an_object_does_not_work_because_a_built_in_one_has_its_name() -> Result<()> {
+    let mut command = Command::new(litek8s()?);
+    command.current_dir(FILES).args(["migrate", "check", "-f", "built-in.txt"]);
+    let expected = [
+        ("edit", "StorageClass local-path", "--disable-local-storage"),
+        ("edit", "RuntimeClass nvidia", "built-in object of this name"),
+        ("blocked", "ResourceClaimTemplate", "dynamic resource allocation"),
+    ];
+    let report = finds(command, &expected)?;
+    let works = json!({"ClusterNetworkPolicy": 1, "Namespace": 1, "PriorityClass": 2, "RoleBinding": 1,
+        "StorageClass": 1, "VipNetwork": 1});
+    ensure!(report["works"] == works, "{report:#}");
+    Ok(())
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use litek8s_manifests::Object;
+use litek8s_manifests::{Object, footprint};
 use serde_json::{Value, json};
 
 use super::glob;
@@ -14,30 +14,51 @@ use super::repository::{self, walk};
 use crate::json::{any_string, items, merge, scalar, strings_mut, text};
 
 const MAX_APPLICATIONS: usize = 5_000;
+/// The memory for the parameters and the Applications of one set.
+const MAX_BYTES: usize = 64 << 20;
 const OWN_NAME: &str = "in-cluster";
 const OWN_SERVER: &str = "https://kubernetes.default.svc";
 /// Helm has Go's templates and Sprig, as Argo CD has. This renders all texts for each set of parameters.
 const GO_TEMPLATES: &str = "rows:\n{{- range $set := .Values.sets }}\n- [{{ range $.Values.texts }}{{ tpl . $set | toJson }},{{ end }}]\n{{- end }}\n";
 
+/// Counts what a set expands to, before it is built.
+#[derive(Default)]
+struct Expansion(usize);
+
+impl Expansion {
+    fn add(&mut self, copies: usize, bytes: usize) -> anyhow::Result<()> {
+        self.0 = self.0.saturating_add(copies.saturating_mul(bytes));
+        ensure!(self.0 <= MAX_BYTES, "its Applications need more than {} MiB of memory", MAX_BYTES >> 20);
+        Ok(())
+    }
+}
+
 impl Renderer<'_> {
     pub(super) fn application_set(&mut self, object: &Object, origin: &Origin) -> anyhow::Result<()> {
         let (spec, mut sets) = (&object.content["spec"], Vec::new());
+        let expansion = &mut Expansion::default();
         for generator in items(&spec["generators"]) {
-            sets.extend(self.generate(generator, origin)?);
+            sets.extend(self.generate(generator, origin, expansion)?);
             ensure!(sets.len() <= MAX_APPLICATIONS, "it generates more than {MAX_APPLICATIONS} Applications");
         }
         ensure!(!sets.is_empty(), "its generators find nothing in this repository");
         let mut template = json!([spec["template"], spec["templatePatch"]]);
+        expansion.add(sets.len(), footprint(&template))?;
         let texts: Vec<String> = strings_mut(&mut template).into_iter().map(std::mem::take).collect();
         let has_cluster = sets.iter().any(|set| set["nameNormalized"] == OWN_NAME);
+        let needs_metadata = || {
+            texts.iter().any(|text| reads_metadata(text))
+                || sets.iter().any(|set| any_string(set, &reads_metadata))
+        };
         ensure!(
-            !(has_cluster && any_string(&json!([texts, sets]), &reads_metadata)),
+            !(has_cluster && needs_metadata()),
             "it uses the labels or annotations of a cluster's Secret: check the running cluster"
         );
         let rows: Vec<Vec<String>> = if spec["goTemplate"] == true {
             self.go_templates(&texts, &sets)?
         } else {
-            sets.iter().map(|set| texts.iter().map(|text| fill(text, set)).collect()).collect()
+            let row = |set: &Value| texts.iter().map(|text| fill(text, set, expansion)).collect();
+            sets.iter().map(row).collect::<anyhow::Result<_>>()?
         };
         let origin =
             Origin { namespace: object.namespace().map(str::to_owned), is_lenient: true, ..origin.clone() };
@@ -45,17 +66,22 @@ impl Renderer<'_> {
             strings_mut(&mut template).into_iter().zip(row).for_each(|(field, text)| *field = text);
             let mut application = json!({"apiVersion": object.content["apiVersion"], "kind": "Application"});
             merge(&mut application, &template[0]);
-            merge(
-                &mut application,
-                &repository::map(text(&template[1]).unwrap_or_default()).context("its templatePatch")?,
-            );
+            let patch =
+                repository::map(text(&template[1]).unwrap_or_default()).context("its templatePatch")?;
+            expansion.add(1, footprint(&patch))?;
+            merge(&mut application, &patch);
             self.emit(application, &origin);
         }
         Ok(())
     }
 
     /// The parameters of each Application.
-    fn generate(&mut self, generator: &Value, origin: &Origin) -> anyhow::Result<Vec<Value>> {
+    fn generate(
+        &mut self,
+        generator: &Value,
+        origin: &Origin,
+        expansion: &mut Expansion,
+    ) -> anyhow::Result<Vec<Value>> {
         let (kind, options) =
             generator.as_object().and_then(|it| it.iter().next()).context("a generator is empty")?;
         ensure!(
@@ -67,12 +93,15 @@ impl Renderer<'_> {
         );
         match (kind.as_str(), items(&options["generators"]).as_slice()) {
             ("list", _) => Ok(items(&options["elements"]).cloned().collect()),
-            ("clusters", _) => Ok(vec![own_cluster(options)]),
-            ("git", _) => self.generate_from_git(options, origin),
+            ("clusters", _) => Ok(vec![own_cluster(options, expansion)?]),
+            ("git", _) => self.generate_from_git(options, origin, expansion),
             ("matrix", [first, second]) => {
-                let (first, second) = (self.generate(first, origin)?, self.generate(second, origin)?);
+                let (first, second) =
+                    (self.generate(first, origin, expansion)?, self.generate(second, origin, expansion)?);
                 let count = first.len().saturating_mul(second.len());
                 ensure!(count <= MAX_APPLICATIONS, "it generates more than {MAX_APPLICATIONS} Applications");
+                expansion.add(second.len(), first.iter().map(footprint).sum())?;
+                expansion.add(first.len(), second.iter().map(footprint).sum())?;
                 let mut sets: Vec<Value> =
                     second.iter().flat_map(|set| vec![set.clone(); first.len()]).collect();
                 sets.iter_mut().zip(first.iter().cycle()).for_each(|(set, other)| merge(set, other));
@@ -82,7 +111,12 @@ impl Renderer<'_> {
         }
     }
 
-    fn generate_from_git(&mut self, options: &Value, origin: &Origin) -> anyhow::Result<Vec<Value>> {
+    fn generate_from_git(
+        &mut self,
+        options: &Value,
+        origin: &Origin,
+        expansion: &mut Expansion,
+    ) -> anyhow::Result<Vec<Value>> {
         let (root, mut sets) = (&origin.repository.root, Vec::new());
         ensure!(
             text(&options["repoURL"]).is_some_and(|url| origin.repository.may_be(url)),
@@ -129,6 +163,7 @@ impl Renderer<'_> {
             if let Some(values) = options.get("values") {
                 merge(&mut set, &json!({"values": values}));
             }
+            expansion.add(1, footprint(&set))?;
             sets.push(set);
         }
         Ok(sets)
@@ -146,14 +181,14 @@ impl Renderer<'_> {
 }
 
 /// The parameters of the cluster that Argo CD runs in. It is taken to match the generator's selector.
-fn own_cluster(options: &Value) -> Value {
+fn own_cluster(options: &Value, expansion: &mut Expansion) -> anyhow::Result<Value> {
     let mut set = json!({"name": OWN_NAME, "nameNormalized": OWN_NAME, "server": OWN_SERVER, "project": ""});
     let mut values = options.get("values").cloned().unwrap_or_else(|| json!({}));
     for text in strings_mut(&mut values) {
-        *text = fill(&text.replace("{{ .", "{{ ").replace("{{.", "{{"), &set);
+        *text = fill(&text.replace("{{ .", "{{ ").replace("{{.", "{{"), &set, expansion)?;
     }
     set["values"] = values;
-    set
+    Ok(set)
 }
 
 /// Whether a template has an expression that reads a cluster's labels or annotations.
@@ -167,7 +202,7 @@ fn normalized(name: &str) -> String {
 }
 
 /// The older templates, with `{{path}}`, `{{path[1]}}` and `{{a.b}}`. An unknown name stays.
-fn fill(template: &str, set: &Value) -> String {
+fn fill(template: &str, set: &Value, expansion: &mut Expansion) -> anyhow::Result<String> {
     let replaced = |part: &str| {
         let (name, rest) = part.split_once("}}")?;
         let pointer = name.trim().replace('[', ".segments.").replace(']', "").replace('.', "/");
@@ -175,6 +210,11 @@ fn fill(template: &str, set: &Value) -> String {
         Some(scalar(value.get("path").unwrap_or(value))? + rest)
     };
     let mut parts = template.split("{{");
-    let head = parts.next().unwrap_or_default().to_owned();
-    parts.fold(head, |text, part| text + &replaced(part).unwrap_or_else(|| ["{{", part].concat()))
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let filled = replaced(part).unwrap_or_else(|| ["{{", part].concat());
+        expansion.add(1, filled.len().saturating_sub(part.len()))?;
+        text += &filled;
+    }
+    Ok(text)
 }

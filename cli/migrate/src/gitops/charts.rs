@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-use super::programs::{Programs, write};
+use super::programs::{Copies, Programs};
 use super::repository::{self, Repository, walk};
 use crate::json::{items, scalar, text};
 use crate::variables::UNKNOWN;
@@ -108,11 +108,12 @@ fn copy_with_dependencies(
     into: &Path,
 ) -> anyhow::Result<()> {
     let mut pending = vec![(folder.to_owned(), into.to_owned())];
+    let mut copies = Copies::default();
     for _ in 0..=MAX_LOCAL_CHARTS {
         let Some((folder, into)) = pending.pop() else { return Ok(()) };
         let (chart, lock) =
             (read(&folder, "Chart.yaml", repository)?, read(&folder, "Chart.lock", repository));
-        copy(&folder, &into, &|file| repository.resolve(&folder, file))?;
+        copy(&folder, &into, &mut copies, &|file| repository.resolve(&folder, file))?;
         for (index, dependency) in items(&lock.unwrap_or(chart)["dependencies"]).enumerate() {
             let (Some(name), Some(url)) = (text(&dependency["name"]), text(&dependency["repository"])) else {
                 continue;
@@ -126,9 +127,12 @@ fn copy_with_dependencies(
                 pending.push((repository.resolve(&folder, path)?, target));
             } else {
                 let pulled = pull(programs, url.trim_end_matches('/'), name, &version, false);
-                copy(&pulled.with_context(|| format!("its dependency {name}"))?, &target, &|file| {
-                    Ok(file.to_owned())
-                })?;
+                copy(
+                    &pulled.with_context(|| format!("its dependency {name}"))?,
+                    &target,
+                    &mut copies,
+                    &|file| Ok(file.to_owned()),
+                )?;
             }
         }
     }
@@ -138,11 +142,12 @@ fn copy_with_dependencies(
 fn copy(
     folder: &Path,
     into: &Path,
+    copies: &mut Copies,
     resolve: &dyn Fn(&Path) -> anyhow::Result<PathBuf>,
 ) -> anyhow::Result<()> {
     for file in walk(folder, &|_| true)?.into_iter().filter(|path| path.is_symlink() || !path.is_dir()) {
         let bytes = repository::read_bytes(&resolve(&file)?).with_context(|| file.display().to_string())?;
-        write(&into.join(file.strip_prefix(folder)?), bytes)?;
+        copies.write(&into.join(file.strip_prefix(folder)?), &bytes)?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use litek8s_manifests::Object;
 use serde_json::{Value, json};
 
@@ -14,6 +14,9 @@ use super::sources::describe;
 use crate::json::{items, scalar, text};
 use crate::report::Cause;
 use crate::variables::{UNKNOWN, Variables};
+
+/// Helm gets those values on its command line, and a release can name one value many times.
+const MAX_FLAG_BYTES: usize = 1 << 20;
 
 impl Renderer<'_> {
     /// Whether all sources of its variables or values have been rendered.
@@ -87,6 +90,7 @@ impl Renderer<'_> {
                 release.chart_files.push(file.to_owned());
             }
         }
+        let mut flag_bytes = 0;
         for reference in items(&spec["valuesFrom"]) {
             let (data, key) = (
                 self.sources.find(origin.tree, reference, object.namespace()),
@@ -94,7 +98,15 @@ impl Renderer<'_> {
             );
             let value = data.and_then(|it| it[key.unwrap_or("values.yaml")].as_str()).unwrap_or(UNKNOWN);
             match text(&reference["targetPath"]) {
-                Some(path) => release.set_flags.push(format!("--set={path}={value}")),
+                Some(path) => {
+                    flag_bytes += value.len();
+                    ensure!(
+                        flag_bytes <= MAX_FLAG_BYTES,
+                        "its values with a targetPath are larger than {} MiB",
+                        MAX_FLAG_BYTES >> 20
+                    );
+                    release.set_flags.push(format!("--set={path}={value}"));
+                }
                 None if value == UNKNOWN => release.is_partial = true,
                 None => release.add_values(&repository::map(value).with_context(|| describe(reference))?),
             }

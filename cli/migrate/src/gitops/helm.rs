@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path};
 
-use anyhow::ensure;
+use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use super::charts::{self, Chart};
@@ -58,28 +58,55 @@ impl Release {
         }
     }
 
-    /// The names of the published charts that it installs, each with its values.
-    fn published_charts(&self, repository: &Repository) -> Vec<(String, Value)> {
+    /// The names of the published charts that it installs, and whether each is Longhorn without its setting.
+    fn published_charts(&self, given: Option<&Value>, repository: &Repository) -> Vec<(String, bool)> {
         let folder = match &self.chart {
             Chart::Local(folder) => folder,
             Chart::Remote { name, .. } | Chart::Missing { name, .. } => {
-                return vec![(name.split('@').next().unwrap_or(name).to_owned(), self.values.clone())];
+                let name = name.split('@').next().unwrap_or(name);
+                return vec![(name.to_owned(), longhorn::lacks_root(name, &self.values))];
             }
         };
         let [chart, mut values] =
             ["Chart.yaml", "values.yaml"].map(|it| charts::read(folder, it, repository).unwrap_or_default());
-        merge(&mut values, &self.values);
+        [&self.values].into_iter().chain(given).for_each(|over| merge(&mut values, over));
         let is_off = |path: &str| *path.split('.').fold(&values, |inner, key| &inner[key]) == json!(false);
         let enabled = items(&chart["dependencies"]).filter(|it| !text(&it["condition"]).is_some_and(is_off));
         let with_values = |dependency: &Value| {
             let name = text(&dependency["name"])?;
-            Some((name.to_owned(), values[text(&dependency["alias"]).unwrap_or(name)].clone()))
+            Some((
+                name.to_owned(),
+                longhorn::lacks_root(name, &values[text(&dependency["alias"]).unwrap_or(name)]),
+            ))
         };
         enabled.filter_map(with_values).collect()
     }
 }
 
 impl Renderer<'_> {
+    /// Makes the values in a file the strongest ones of every release of a chart.
+    pub(super) fn give_values(&mut self, chart: &Path, file: &Path) -> anyhow::Result<()> {
+        ensure!(
+            chart.join("Chart.yaml").is_file(),
+            "{} is not a directory with a Chart.yaml",
+            chart.display()
+        );
+        let text = repository::read(file).with_context(|| format!("failed to read {}", file.display()))?;
+        if let Some(program) = repository::encryption(&text) {
+            bail!("the file is encrypted with {program}: pass a decrypted copy");
+        }
+        let values = self.given_values.entry(chart.canonicalize()?).or_insert_with(|| json!({}));
+        merge(values, &repository::map(&text)?);
+        // A pipe has no path.
+        self.used.extend(file.canonicalize().ok());
+        Ok(())
+    }
+
+    fn given_values(&self, release: &Release) -> Option<&Value> {
+        let Chart::Local(folder) = &release.chart else { return None };
+        self.given_values.get(folder)
+    }
+
     /// Adds a file of the repository to the values, or reports why it cannot.
     pub(super) fn add_values_file(
         &mut self,
@@ -132,13 +159,14 @@ impl Renderer<'_> {
         subject: &str,
         origin: &Origin,
     ) -> anyhow::Result<String> {
+        self.ensure_going()?;
         if let Chart::Local(folder) = &release.chart {
             self.used.insert(folder.join("Chart.yaml"));
             if charts::read(folder, "Chart.yaml", &origin.repository)?["type"] == "library" {
                 return Ok(String::new());
             }
         }
-        let charts = release.published_charts(&origin.repository);
+        let charts = release.published_charts(self.given_values(release), &origin.repository);
         if let Some(judgement) = charts.iter().find_map(|(name, _)| network::of_chart(name)) {
             self.advise(origin, subject, judgement);
             if charts.len() == 1 && !matches!(release.chart, Chart::Local(_)) {
@@ -148,7 +176,7 @@ impl Renderer<'_> {
         let rendered = self.run_template(release, &origin.repository);
         if let Ok(text) = &rendered {
             self.report_encrypted(text, subject, origin);
-        } else if charts.iter().any(|(name, values)| longhorn::lacks_root(name, values))
+        } else if charts.iter().any(|(_, lacks_root)| *lacks_root)
             && !release.set_flags.iter().any(|flag| flag.contains("kubeletRootDir="))
         {
             let edit = (Verdict::Edit, longhorn::ADVICE.to_owned());
@@ -175,7 +203,10 @@ impl Renderer<'_> {
             ensure!(is_inside && chart.join(name).is_file(), "the chart has no file {name}");
             merge(&mut values, &repository::map(&repository::read(&chart.join(name))?)?);
         }
-        merge(&mut values, &release.values);
+        [&release.values]
+            .into_iter()
+            .chain(self.given_values(release))
+            .for_each(|over| merge(&mut values, over));
         let file = directory.path().join("values.yaml");
         write(&file, values.to_string())?;
         arguments.push(format!("--values={}", file.display()));

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use litek8s_manifests::Object;
+use litek8s_manifests::{Object, shorten};
 use serde_json::{Value, json};
 
 use super::charts::Chart;
 use super::helm::Release;
-use super::renderer::{Origin, Renderer};
+use super::renderer::{MAX_NAME_BYTES, Origin, Renderer};
 use super::repository;
 use crate::json::{items, scalar, text};
 use crate::report::Cause;
@@ -43,9 +43,10 @@ impl Renderer<'_> {
             |field: &'static str| documents.iter().flat_map(move |document| items(&document[field]));
         let repositories = Vec::from_iter(entries("repositories"));
         for entry in entries("releases").filter(|entry| entry["installed"] != false) {
+            self.ensure_going()?;
             let name = scalar(&entry["name"]).context("a release has no name")?;
             let subject = format!("the release {name} in {}", origin.repository.name(file));
-            let origin = Origin { application: Some(name.clone()), ..origin.at(file) };
+            let origin = Origin { application: Some(shorten(&name, MAX_NAME_BYTES)), ..origin.at(file) };
             let installed = chart(entry, &repositories, folder, &origin).and_then(|chart| {
                 let mut release = Release::new(&name, text(&entry["namespace"]), chart);
                 self.configure(&mut release, entry, folder, &subject, &origin);

@@ -4,15 +4,15 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use litek8s_manifests::Object;
+use litek8s_manifests::{Object, shorten};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::charts::Chart;
 use super::helm::Release;
 use super::kustomization::{self, PLUGINS, RESOURCES, is_inline, is_remote};
-use super::programs::write;
-use super::renderer::{Origin, Renderer};
+use super::programs::{Copies, write};
+use super::renderer::{MAX_NAME_BYTES, Origin, Renderer};
 use super::repository;
 use crate::json::{items, scalar, text};
 use crate::report::Cause;
@@ -27,6 +27,7 @@ struct Build<'a, 'b> {
     origin: Origin,
     directory: TempDir,
     folders: usize,
+    copies: Copies,
     /// The kustomizations that are being copied, the outermost first, each with its namespace.
     ancestors: Vec<(PathBuf, Option<String>)>,
     /// The copied manifests, for when the build fails.
@@ -48,6 +49,7 @@ impl Renderer<'_> {
             origin,
             directory,
             folders: 0,
+            copies: Copies::default(),
             ancestors: Vec::new(),
             manifests: Vec::new(),
         };
@@ -67,12 +69,19 @@ impl Renderer<'_> {
 }
 
 impl Build<'_, '_> {
+    /// Fails once a limit is reached, which ends the whole build and not only one of its entries.
+    fn ensure_going(&self) -> anyhow::Result<()> {
+        ensure!(self.folders <= MAX_FOLDERS, "one build has more than {MAX_FOLDERS} kustomizations");
+        self.copies.ensure_room()?;
+        self.renderer.ensure_going()
+    }
+
     /// Returns the folder of the copy, and the kustomization that belongs into it.
     fn copy_folder(&mut self, folder: &Path, edits: &Value) -> anyhow::Result<(PathBuf, Value)> {
         ensure!(self.ancestors.iter().all(|(outer, _)| outer != folder), "it includes itself");
         ensure!(self.ancestors.len() < MAX_DEPTH, "kustomizations are nested more than {MAX_DEPTH} deep");
-        ensure!(self.folders < MAX_FOLDERS, "one build has more than {MAX_FOLDERS} kustomizations");
         self.folders += 1;
+        self.ensure_going()?;
         let copy = self.directory.path().join(self.folders.to_string());
         let file = kustomization::file_in(folder);
         self.renderer.used.extend(file.clone());
@@ -88,6 +97,7 @@ impl Build<'_, '_> {
                 } else {
                     self.copy_resource(folder, &entry, &copy, file.is_none())
                 };
+                self.ensure_going()?;
                 copied.extend(result.unwrap_or_else(|error| {
                     self.origin.is_partial |= matches!(field, "components" | "transformers");
                     let subject =
@@ -108,11 +118,13 @@ impl Build<'_, '_> {
                 Ok(file) => charts.push(file),
                 Err(error) => self.renderer.unrendered(&self.origin, &subject, &error),
             }
+            self.ensure_going()?;
         }
         content["helmCharts"] = Value::Null;
         kustomization::edit(&mut content, &json!({"resources": charts}));
         self.copy_inputs(folder, &mut content, &copy);
         self.ancestors.pop();
+        self.ensure_going()?;
         Ok((copy, content))
     }
 
@@ -136,7 +148,7 @@ impl Build<'_, '_> {
         let path = self.origin.repository.resolve(folder, entry)?;
         if path.is_dir() {
             let (inner, content) = self.copy_folder(&path, &Value::Null)?;
-            write(&inner.join("kustomization.yaml"), content.to_string())?;
+            self.copies.write(&inner.join("kustomization.yaml"), content.to_string().as_bytes())?;
             return Ok(inner.file_name().map(|number| format!("../{}", number.display())));
         }
         self.renderer.used.insert(path.clone());
@@ -158,8 +170,9 @@ impl Build<'_, '_> {
 
     fn add_manifest(&mut self, text: &str, source: &Path, copy: &Path) -> anyhow::Result<String> {
         let name = format!("{}/{}", self.manifests.len(), source.file_name().unwrap_or_default().display());
-        write(&copy.join(&name), text)?;
-        let origin = Origin { is_partial: true, namespace: self.namespace(), ..self.origin.at(source) };
+        self.copies.write(&copy.join(&name), text.as_bytes())?;
+        let namespace = self.namespace().map(|name| shorten(&name, MAX_NAME_BYTES));
+        let origin = Origin { is_partial: true, namespace, ..self.origin.at(source) };
         self.manifests.push((copy.join(&name), origin));
         Ok(name)
     }
@@ -174,6 +187,9 @@ impl Build<'_, '_> {
     /// A file that cannot be copied gets a name that does not exist, so that the build fails.
     fn copy_inputs(&mut self, folder: &Path, content: &mut Value, copy: &Path) {
         kustomization::replace_inputs(content, &mut |entry| {
+            if self.ensure_going().is_err() {
+                return String::new();
+            }
             self.copy_input(folder, entry, copy).unwrap_or_else(|error| {
                 let subject = format!("{entry} in {}", self.origin.repository.name(folder));
                 self.renderer.unrendered(&self.origin, &subject, &error);
@@ -194,7 +210,7 @@ impl Build<'_, '_> {
             &self.origin,
         );
         self.renderer.used.insert(path);
-        write(&copy.join(&name), bytes)?;
+        self.copies.write(&copy.join(&name), &bytes)?;
         Ok(name.display().to_string())
     }
 
@@ -216,6 +232,7 @@ impl Build<'_, '_> {
             self.copy_inputs(folder, &mut plugin, copy);
             documents += &format!("---\n{plugin}\n");
         }
+        self.copies.add(documents.len())?;
         Ok(Some(documents))
     }
 

@@ -27,6 +27,8 @@ pub(super) enum Role {
 struct Node {
     role: Role,
     references: Vec<PathBuf>,
+    /// Those that its deployers name. The files of each are among the references once.
+    folders: BTreeSet<PathBuf>,
     /// 1 if it has a deployer of folders, and 2 if it makes such deployers from a template.
     levels: usize,
 }
@@ -59,7 +61,7 @@ impl Graph {
             let (parent, text) = (file.parent().unwrap_or(file), repository::read(file).unwrap_or_default());
             let is_below = parent.ancestors().any(|it| kustomizations.contains_key(it));
             let role = if is_below { Role::Unlisted } else { Role::Manifest };
-            let mut node = Node { role, references: Vec::new(), levels: 0 };
+            let mut node = Node { role, references: Vec::new(), folders: BTreeSet::new(), levels: 0 };
             if let Some(chart) = chart_of(file, &files) {
                 generating.extend(text.contains("kind: Application").then_some(chart));
                 continue;
@@ -138,6 +140,9 @@ impl Node {
         };
         self.levels = self.levels.max(levels);
         for folder in paths.into_iter().filter_map(|path| repository.locate(None, text(path)?).ok()) {
+            if !self.folders.insert(folder.clone()) {
+                continue;
+            }
             self.references.extend(main_file(&folder).map_or_else(
                 || {
                     referenced_files(

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use futures::future::try_join;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -17,7 +18,39 @@ use tokio_util::sync::CancellationToken;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_OUTPUT_BYTES: u64 = 64 << 20;
+/// The memory of one program. A few lines of a template or a patch can ask for any amount.
+const MAX_PROGRAM_BYTES: u64 = 1 << 30;
+const MEMORY_INTERVAL: Duration = Duration::from_millis(50);
+/// What one chart or one kustomization may copy, with all that it includes.
+const MAX_COPIED_BYTES: usize = 128 << 20;
+/// What a file takes on a disk at least.
+const BLOCK_BYTES: usize = 4096;
 const MAX_MESSAGE_CHARS: usize = 400;
+
+/// Counts the copies for one run of a program. Includes and links can name one file any number of times.
+#[derive(Default)]
+pub(super) struct Copies(usize);
+
+impl Copies {
+    pub(super) fn add(&mut self, bytes: usize) -> anyhow::Result<()> {
+        self.0 += bytes.max(BLOCK_BYTES);
+        self.ensure_room()
+    }
+
+    pub(super) fn ensure_room(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.0 <= MAX_COPIED_BYTES,
+            "with all that it includes, it is larger than {} MiB",
+            MAX_COPIED_BYTES >> 20
+        );
+        Ok(())
+    }
+
+    pub(super) fn write(&mut self, file: &Path, content: &[u8]) -> anyhow::Result<()> {
+        self.add(content.len())?;
+        write(file, content)
+    }
+}
 
 pub(crate) struct Programs {
     directory: TempDir,
@@ -109,6 +142,8 @@ impl Programs {
             ("GIT_ALLOW_PROTOCOL", "http:https:ssh"),
             ("GIT_TERMINAL_PROMPT", "0"),
         ]);
+        // Go would otherwise let its heap grow to twice what is in use.
+        command.env("GOMEMLIMIT", (MAX_PROGRAM_BYTES / 2).to_string());
         self.runtime.block_on(async {
             let limited = tokio::time::timeout(TIMEOUT, output(program, command));
             let ended = self.interrupt.run_until_cancelled(limited).await.context("interrupted")?;
@@ -122,7 +157,11 @@ async fn output(program: &str, mut command: Command) -> anyhow::Result<String> {
         Err(error) if error.kind() == ErrorKind::NotFound => bail!("{program} is not in PATH: install it"),
         child => child.with_context(|| format!("failed to start {program}"))?,
     };
-    let (printed, said) = tokio::try_join!(read(child.stdout.take()), read(child.stderr.take()))?;
+    let pipes = try_join(read(child.stdout.take()), read(child.stderr.take()));
+    let (printed, said) = tokio::select! {
+        texts = pipes => texts?,
+        () = uses_too_much(child.id()) => bail!("{program} needs more than {} MiB of memory", MAX_PROGRAM_BYTES >> 20),
+    };
     let status = child.wait().await?;
     if status.success() {
         return Ok(printed);
@@ -140,6 +179,18 @@ async fn output(program: &str, mut command: Command) -> anyhow::Result<String> {
         if excess > 0 { "…" } else { "" },
         error.chars().skip(excess).collect::<String>()
     )
+}
+
+/// Returns once a process is over its limit. `RLIMIT_DATA` would let one allocation of any size pass, because Go maps
+/// its heap over addresses that it has reserved.
+async fn uses_too_much(pid: Option<u32>) {
+    let resident_kib = || -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", pid?)).ok()?;
+        status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()
+    };
+    while resident_kib().is_none_or(|kib| kib <= MAX_PROGRAM_BYTES >> 10) {
+        tokio::time::sleep(MEMORY_INTERVAL).await;
+    }
 }
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> anyhow::Result<String> {

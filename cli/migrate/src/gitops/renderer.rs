@@ -1,24 +1,28 @@
 //! Collects rendered objects, and reports what could not be read. It judges no object.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use anyhow::ensure;
 use k8s_openapi::ByteString;
-use litek8s_manifests::Object;
+use litek8s_manifests::{Object, footprint};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::deployer::Deployer;
 use super::programs::{Programs, without_credentials};
 use super::repository::{self, Repository};
-use super::sources::{ANY_TREE, Sources};
+use super::sources::{ANY_TREE, MAX_HELD_BYTES, Sources};
+use crate::item::{Item, subject};
 use crate::json::{any_string, merge, text};
-use crate::objects::{Item, subject};
 use crate::report::{Cause, Finding, Judgement, NOT_RENDERED_PREFIX, Report};
 use crate::server::Discovery;
-use crate::variables::Variables;
+use crate::variables::{self, Variables};
+
+/// Of an application. No object has a longer name.
+pub(super) const MAX_NAME_BYTES: usize = 253;
 
 /// Where objects come from.
 #[derive(Clone)]
@@ -61,15 +65,11 @@ impl Origin {
         subject(object) + &self.location.as_ref().map(|it| format!(" in {it}")).unwrap_or_default()
     }
 
-    pub(super) fn item(&self, object: Object) -> Item {
-        Item {
-            subject: self.subject(&object),
-            application: self.application.clone(),
-            is_partial: self.is_partial,
-            is_lenient: self.is_lenient,
-            is_deployer: false,
-            object,
-        }
+    pub(super) fn item(&self, object: &Object) -> Item {
+        let mut item = Item::new(object);
+        (item.subject, item.application) = (self.subject(object), self.application.clone());
+        (item.is_partial, item.is_lenient) = (self.is_partial, self.is_lenient);
+        item
     }
 }
 
@@ -84,10 +84,14 @@ pub(super) struct Renderer<'a> {
     pub(super) pending: Vec<(Object, Origin)>,
     /// The files that were rendered, or were an input.
     pub(super) used: BTreeSet<PathBuf>,
+    /// The values of `--values`, by the folder of their chart.
+    pub(super) given_values: BTreeMap<PathBuf, Value>,
     /// Counts of trees, of followed deployers, and of what was left out.
     pub(super) trees: usize,
     pub(super) deployed: usize,
     pub(super) gaps: usize,
+    /// The memory of the items, the deployers and the findings, in bytes.
+    held: usize,
     /// The hashes of all objects. They also end the cycle of a deployer that applies itself.
     emitted: BTreeSet<u64>,
     hasher: RandomState,
@@ -104,6 +108,8 @@ impl<'a> Renderer<'a> {
             releases: Vec::new(),
             pending: Vec::new(),
             used: BTreeSet::new(),
+            given_values: BTreeMap::new(),
+            held: 0,
             trees: ANY_TREE,
             deployed: 0,
             gaps: 0,
@@ -112,16 +118,42 @@ impl<'a> Renderer<'a> {
         }
     }
 
+    /// Fails after an interrupt, and once too much was rendered. From then on, objects and findings are dropped.
+    pub(super) fn ensure_going(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.has_room(),
+            "the rendered objects need more than {} MiB of memory: check a subdirectory",
+            MAX_HELD_BYTES >> 20
+        );
+        self.programs.ensure_running()
+    }
+
+    fn has_room(&self) -> bool {
+        self.held + self.sources.held <= MAX_HELD_BYTES
+    }
+
+    pub(super) fn add_item(&mut self, item: Item) {
+        self.held += item.footprint();
+        self.items.push(item);
+    }
+
+    fn add_finding(&mut self, finding: Finding, origin: &Origin) {
+        self.gaps += 1;
+        if self.has_room() {
+            let finding = finding.of(origin.application.as_deref());
+            self.held += finding.footprint();
+            self.report.add(finding);
+        }
+    }
+
     /// Reports what is known of something that is not rendered.
     pub(super) fn advise(&mut self, origin: &Origin, subject: &str, (verdict, advice): Judgement) {
-        self.gaps += 1;
-        self.report.add(Finding::new(verdict, subject, advice).of(origin.application.as_deref()));
+        self.add_finding(Finding::new(verdict, subject, advice), origin);
     }
 
     pub(super) fn unchecked(&mut self, origin: &Origin, cause: Cause, subject: &str, advice: &str) {
-        self.gaps += 1;
         let finding = Finding::unchecked(cause, without_credentials(subject), without_credentials(advice));
-        self.report.add(finding.of(origin.application.as_deref()));
+        self.add_finding(finding, origin);
     }
 
     pub(super) fn unrendered(&mut self, origin: &Origin, subject: &str, error: &anyhow::Error) {
@@ -169,18 +201,23 @@ impl<'a> Renderer<'a> {
             let key = "kustomize.toolkit.fluxcd.io/substitute";
             ["labels", "annotations"].into_iter().any(|it| object["metadata"][it][key] == "disabled")
         };
-        let mut result = Ok(());
+        let (mut result, mut added) = (Ok(()), 0);
         for document in text.split("\n---\n") {
+            self.ensure_going()?;
             let values = match Object::contents(document) {
                 Ok(values) if !document.contains('$') || values.iter().any(is_exempt) => Ok(values),
-                _ => variables.substitute(document).and_then(|text| Object::contents(&text)),
+                _ => variables.substitute(document, &mut added).and_then(|text| Object::contents(&text)),
             };
+            variables::ensure_within_limit(added)?;
             result = result.and(values.map(|all| all.into_iter().for_each(|value| self.emit(value, origin))));
         }
         result
     }
 
     pub(super) fn emit(&mut self, mut content: Value, origin: &Origin) {
+        if !self.has_room() {
+            return;
+        }
         self.complete_metadata(&mut content, origin);
         self.sources.insert(origin.tree, &content);
         let is_encrypted = has_ciphertext(&content);
@@ -208,11 +245,14 @@ impl<'a> Renderer<'a> {
         }
         // A chart of the repository must be used before its own turn comes.
         let is_local = object.content["spec"]["chart"]["spec"]["sourceRef"]["kind"] == "GitRepository";
-        match deployer {
-            None => self.items.push(origin.item(object)),
-            Some(Deployer::HelmRelease) if !is_local => self.releases.push((object, origin.clone())),
-            Some(_) => self.pending.push((object, origin.clone())),
-        }
+        let queue = match deployer {
+            None => return self.add_item(origin.item(&object)),
+            Some(Deployer::HelmRelease) if !is_local => &mut self.releases,
+            Some(_) => &mut self.pending,
+        };
+        self.held +=
+            footprint(&object.content) + object.name.len() + origin.namespace.as_ref().map_or(0, String::len);
+        queue.push((object, origin.clone()));
     }
 
     fn complete_metadata(&self, content: &mut Value, origin: &Origin) {

@@ -1,7 +1,9 @@
 //! The objects that deployers refer to, and the API versions that charts may ask for. It keeps no Secret's values. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
+use litek8s_manifests::footprint;
 use serde_json::{Value, json};
 
 use super::repository::encryption;
@@ -11,16 +13,24 @@ use crate::variables::UNKNOWN;
 /// The tree that has every object, also as it stands in its file.
 pub(super) const ANY_TREE: usize = 0;
 
+/// The memory that all rendered objects may take. Generators, variables and includes can multiply any input.
+pub(super) const MAX_HELD_BYTES: usize = 256 << 20;
+
 #[derive(Default)]
 pub(super) struct Sources {
     /// By tree, and by kind, namespace and name: the data of ConfigMaps and Secrets, and the specs of Flux's sources.
-    objects: BTreeMap<(usize, [String; 3]), Value>,
+    objects: BTreeMap<(usize, [String; 3]), Rc<Value>>,
+    /// The memory of all that was inserted, in bytes. Past [`MAX_HELD_BYTES`], no object is added.
+    pub(super) held: usize,
     /// `GROUP/VERSION` and `GROUP/VERSION/KIND` of the custom resources that are used or defined.
     pub(super) api_versions: BTreeSet<String>,
 }
 
 impl Sources {
     pub(super) fn insert(&mut self, tree: usize, object: &Value) {
+        if self.held > MAX_HELD_BYTES {
+            return;
+        }
         let (metadata, spec) = (&object["metadata"], &object["spec"]);
         let [version, kind, namespace, name] =
             [&object["apiVersion"], &object["kind"], &metadata["namespace"], &metadata["name"]]
@@ -51,6 +61,8 @@ impl Sources {
             _ if version.starts_with("source.toolkit.fluxcd.io/") => spec.clone(),
             _ => return,
         };
+        self.held += footprint(&content) + 2 * (kind.len() + namespace.len() + name.len());
+        let content = Rc::new(content);
         for tree in [tree, ANY_TREE] {
             self.objects.insert((tree, [kind, namespace, name].map(str::to_owned)), content.clone());
         }
@@ -70,6 +82,7 @@ impl Sources {
         namespaces
             .map(|it| (tree, [kind, it, name].map(str::to_owned)))
             .find_map(|key| self.objects.get(&key))
+            .map(Rc::as_ref)
     }
 
     /// The own tree comes first, because the clusters of one repository use the same names.

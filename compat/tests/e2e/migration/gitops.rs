@@ -136,6 +136,28 @@ fn argo_cd_is_followed_through_generators_and_sources() -> Result<()> {
 }
 
 #[test]
+fn a_root_chart_gets_the_values_that_the_user_names() -> Result<()> {
+    let lab = Lab::new(include_str!("root-chart.txt"))?;
+    let unread = ("unchecked", "home.yaml", "no apiVersion");
+    lab.finds(&[("unchecked", "root/Chart.yaml", "pass --values CHART=FILE"), unread])?;
+    let mut command = lab.command()?;
+    command.arg("--values=lab/root=lab/home.yaml");
+    finds(command, &[("edit", "Pod apps/child", "k3s/by-flag")])?;
+    for (flag, words) in [
+        ("lab=lab/home.yaml", "lab is not a directory with a Chart.yaml"),
+        ("lab/root=missing.yaml", "failed to read missing.yaml"),
+        ("served/chart=lab/home.yaml", "is not among the files to check"),
+    ] {
+        let output = lab.command()?.args(["--values", flag]).output()?;
+        ensure!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(words),
+            "{output:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn a_helmfile_is_followed_unless_it_is_a_template() -> Result<()> {
     let expected = [
         ("edit", "Pod apps/by-file", "k3s/by-file"),
