@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use litek8s_command::output::{Format, Output};
 use litek8s_command::{AllNamespaces, ClientArgs};
 
+use crate::diagnosis::Source;
 use crate::progress::Progress;
 use crate::{Area, Finding, Mode, Report, Severity, chain, examine, local};
 
@@ -128,8 +129,8 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
     } else {
         Progress::default()
     };
-    let (report, cluster) =
-        examine(client, mode, options.agent_namespace.clone(), of_target, &mut None, &progress).await;
+    let source = Source { agent_namespace: options.agent_namespace.clone(), watched: None };
+    let (report, cluster) = examine(client, mode, source, of_target, &mut None, &progress).await;
     if let Some(cluster) = cluster.as_ref().filter(|_| is_narrow) {
         return chain::follow(report, cluster, &namespace, options.target.as_deref());
     }

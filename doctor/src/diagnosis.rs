@@ -6,9 +6,26 @@ use futures::future::BoxFuture;
 use kube::Client;
 use tokio::time::Instant;
 
+use crate::inspect::Scope;
 use crate::probes::Answer;
 use crate::progress::Progress;
 use crate::{Finding, Mode, Report, Snapshot, chain, examine};
+
+/// Where a diagnosis gets the objects.
+#[derive(Default)]
+pub(crate) struct Source {
+    /// That of the agents' Leases.
+    pub(crate) agent_namespace: Option<String>,
+    /// Gives the present [`Snapshot::watched`] of a caller that watches the cluster.
+    pub(crate) watched: Option<Box<dyn Fn() -> Snapshot + Send + Sync>>,
+}
+
+impl Source {
+    pub(crate) fn read<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Snapshot> {
+        let known = self.watched.as_ref().map(|watched| watched()).unwrap_or_default();
+        known.read_rest(client, Scope::All, self.agent_namespace.as_deref(), true)
+    }
+}
 
 /// A cluster's objects with everything that was found about them.
 #[derive(Debug)]
@@ -22,30 +39,33 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// Reads and checks the cluster as [`diagnose`](crate::diagnose) does.
     pub fn read(client: Client, mode: Mode) -> BoxFuture<'static, Self> {
-        Box::pin(Self::read_with(client, mode, None, None))
+        Box::pin(Self::read_with(client, mode, Source::default(), None, None))
     }
 
     /// The same with probes, for which those of an `earlier` diagnosis serve if they are younger than `max_age`. What may
-    /// not be listed everywhere is listed in `namespace`.
+    /// not be listed everywhere is listed in `namespace`. The kinds that `watched` gives are not listed again.
     pub fn probe(
         client: Client,
+        watched: impl Fn() -> Snapshot + Send + Sync + 'static,
         namespace: Option<String>,
         earlier: Option<&Self>,
         max_age: Duration,
     ) -> BoxFuture<'static, Self> {
         let probed = earlier.and_then(|it| it.probed.clone()).filter(|(_, at)| at.elapsed() < max_age);
-        Box::pin(Self::read_with(client, Mode::Probe, namespace, probed))
+        let source = Source { agent_namespace: None, watched: Some(Box::new(watched)) };
+        Box::pin(Self::read_with(client, Mode::Probe, source, namespace, probed))
     }
 
     async fn read_with(
         client: Client,
         mode: Mode,
+        source: Source,
         namespace: Option<String>,
         earlier: Option<(Vec<Answer>, Instant)>,
     ) -> Self {
         let (mut answers, at) = earlier.unzip();
         let (ungrouped, cluster) =
-            examine(client, mode, None, namespace.as_deref(), &mut answers, &Progress::default()).await;
+            examine(client, mode, source, namespace.as_deref(), &mut answers, &Progress::default()).await;
         Self { ungrouped, cluster, probed: answers.map(|answers| (answers, at.unwrap_or_else(Instant::now))) }
     }
 

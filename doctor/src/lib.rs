@@ -65,9 +65,10 @@ use futures::future::BoxFuture;
 use kube::Client;
 
 pub use crate::inspect::{Area, Finding, Severity};
-use crate::inspect::{PublicPorts, Scope, Snapshot, VipDiagnosis};
+use crate::inspect::{PublicPorts, Snapshot, VipDiagnosis};
 pub use command::{Options, run};
 pub use diagnosis::Diagnosis;
+use diagnosis::Source;
 use evidence::Evidence;
 use progress::Progress;
 pub use report::{AreaSummary, Report};
@@ -89,9 +90,9 @@ pub enum Mode {
 
 /// Diagnoses the cluster. It takes a bounded time, and an API that does not answer is a finding.
 pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
-    Box::pin(
-        async move { examine(client, mode, None, None, &mut None, &Progress::default()).await.0.finish() },
-    )
+    Box::pin(async move {
+        examine(client, mode, Source::default(), None, &mut None, &Progress::default()).await.0.finish()
+    })
 }
 
 /// Reads the objects and has the nodes probe. A node that has just failed looks like a closed port or a broken agent,
@@ -99,11 +100,11 @@ pub fn diagnose(client: Client, mode: Mode) -> BoxFuture<'static, Report> {
 async fn observe(
     client: &Client,
     mode: Mode,
-    agent_namespace: Option<&str>,
+    source: &Source,
     earlier: Option<Vec<probes::Answer>>,
     progress: &Progress,
 ) -> (Snapshot, Vec<probes::Answer>) {
-    let read = || Snapshot::read(client, Scope::All, agent_namespace);
+    let read = || source.read(client);
     let cluster = progress.during("the cluster's objects", None, read()).await;
     let settled = tokio::time::Instant::now() + SETTLE_TIME;
     let answers = match earlier {
@@ -124,7 +125,7 @@ async fn observe(
 async fn examine(
     client: Client,
     mode: Mode,
-    agent_namespace: Option<String>,
+    source: Source,
     namespace: Option<&str>,
     probed: &mut Option<Vec<probes::Answer>>,
     progress: &Progress,
@@ -140,7 +141,7 @@ async fn examine(
     let observations = async {
         tokio::join!(
             servers::observe(&client, version.clone()),
-            observe(&client, mode, agent_namespace.as_deref(), probed.take(), progress),
+            observe(&client, mode, &source, probed.take(), progress),
             evidence::Kinds::read(&client, namespace)
         )
     };
@@ -253,7 +254,7 @@ mod fixture {
 
     use super::*;
 
-    pub(crate) fn all<K: DeserializeOwned + kube::Resource>(objects: Value) -> Listed<K> {
+    pub(crate) fn all<K: Clone + DeserializeOwned + kube::Resource>(objects: Value) -> Listed<K> {
         serde_json::from_value::<Vec<K>>(objects).unwrap().into()
     }
 

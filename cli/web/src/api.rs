@@ -147,7 +147,14 @@ impl Api {
     async fn restore_points(&self, claim: &str) -> Result<Bytes, Failure> {
         let listing = litek8s_cli::restore::list_points(self.client.clone());
         let list = async move { Ok(Arc::new(listing.await.map_err(request::Failure::from)?)) };
-        let all = self.restore_points.get(0, |_| Box::pin(list)).await?;
+        let version = {
+            // A restore replaces a PersistentVolume.
+            let objects = self.objects.read();
+            let volumes = objects.volumes.sorted().map(|one| one.metadata.uid.clone());
+            let backups = objects.claims.sorted().map(|one| Some(objects.last_backup(one)?.to_string()));
+            version_of(volumes.chain(backups))
+        };
+        let all = self.restore_points.get(version, |_| Box::pin(list)).await?;
         let own = all["points"].as_array().into_iter().flatten().filter(|point| point["claim"] == claim);
         json(&serde_json::json!({"points": Vec::from_iter(own), "gaps": all["gaps"]}))
     }
@@ -171,7 +178,15 @@ impl Api {
         let (namespace, nodes) = {
             let objects = self.objects.read();
             let access = objects.pods.access();
-            if [&access, &objects.nodes.access()].contains(&&Access::Loading) {
+            // It would list the large kinds that are still loading a second time.
+            let others = [
+                objects.nodes.access(),
+                objects.deployments.access(),
+                objects.replica_sets.access(),
+                objects.services.access(),
+                objects.slices.access(),
+            ];
+            if access == Access::Loading || others.contains(&Access::Loading) {
                 return Err(Failure::pending());
             }
             let is_confined = matches!(access, Access::Namespace(_) | Access::Forbidden(_));
@@ -179,7 +194,11 @@ impl Api {
             (is_confined.then(|| self.target.namespace.clone()), nodes)
         };
         let version = version_of([(nodes, &namespace, self.pulse.borrow().failure.is_some())]);
-        self.findings.get(version, |earlier| Findings::read(self.client.clone(), namespace, earlier)).await
+        self.findings
+            .get(version, |earlier| {
+                Findings::read(self.client.clone(), self.objects.clone(), namespace, earlier)
+            })
+            .await
     }
 }
 

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::hidden::Hidden;
 use crate::memo::Computation;
 use crate::reply::{Cause, Failure};
+use crate::watch::Shared;
 
 /// How long the answers of the nodes' probes are kept. Each round connects to a pod of every Service.
 const PROBES_MAX_AGE: Duration = Duration::from_secs(30);
@@ -26,11 +27,17 @@ pub(crate) struct Findings {
 impl Findings {
     pub(crate) fn read(
         client: Client,
+        objects: Shared,
         namespace: Option<String>,
         earlier: Option<&Arc<Self>>,
     ) -> Computation<Arc<Self>> {
-        let diagnosis =
-            Diagnosis::probe(client, namespace.clone(), earlier.map(|it| &it.diagnosis), PROBES_MAX_AGE);
+        let diagnosis = Diagnosis::probe(
+            client,
+            move || objects.read().watched(),
+            namespace.clone(),
+            earlier.map(|it| &it.diagnosis),
+            PROBES_MAX_AGE,
+        );
         Box::pin(async move {
             Ok(Arc::new(Self { diagnosis: diagnosis.await, namespace, made: Timestamp::now() }))
         })

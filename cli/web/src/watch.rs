@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
@@ -79,6 +79,7 @@ pub(crate) fn start(client: &Client, namespace: &str, objects: &Shared) -> JoinS
         namespaces: Namespace,
         pods: Pod,
         deployments: Deployment,
+        replica_sets: ReplicaSet,
         stateful_sets: StatefulSet,
         daemon_sets: DaemonSet,
         jobs: Job,
@@ -169,34 +170,18 @@ impl Watch {
         while let Some(event) = events.next().with_subscriber(silent.clone()).await {
             match event {
                 Ok(watcher::Event::Init) => update(&mut listed, Update::Listed(access.clone(), Vec::new())),
-                Ok(watcher::Event::InitApply(object)) => update(&mut listed, self.applied(object)),
+                Ok(watcher::Event::InitApply(object)) => update(&mut listed, applied(object)),
                 Ok(watcher::Event::InitDone) => {
                     is_listing = false;
                     self.renew(|all| swap(all, &mut listed));
                     *listed = Snapshot::default();
                 }
-                Ok(watcher::Event::Apply(object)) => {
-                    let applied = self.applied(object);
-                    self.renew(|all| update(all, applied));
-                }
+                Ok(watcher::Event::Apply(object)) => self.renew(|all| update(all, applied(object))),
                 Ok(watcher::Event::Delete(object)) => self.send(Update::Deleted(Box::new(object))),
                 Err(error) => return ending(error.into(), is_listing),
             }
         }
         Ending::Expired
-    }
-
-    /// Leaves out the large parts that no view shows.
-    fn applied(&self, mut object: DynamicObject) -> Update {
-        if let Some(annotations) = &mut object.metadata.annotations {
-            annotations.remove(LAST_APPLIED);
-        }
-        if matches!(self.kind.resource.group.as_str(), "apps" | "batch")
-            && let Some(template) = object.data.pointer_mut("/spec/template")
-        {
-            *template = serde_json::json!({});
-        }
-        Update::Applied(Box::new(object))
     }
 
     fn renew(&self, change: impl FnOnce(&mut Snapshot)) {
@@ -211,6 +196,14 @@ impl Watch {
     fn send(&self, update: Update) {
         (self.kind.update)(&mut self.objects.lock(), update);
     }
+}
+
+/// Leaves out an annotation that repeats the whole object.
+fn applied(mut object: DynamicObject) -> Update {
+    if let Some(annotations) = &mut object.metadata.annotations {
+        annotations.remove(LAST_APPLIED);
+    }
+    Update::Applied(Box::new(object))
 }
 
 fn ending(failure: Failure, is_listing: bool) -> Ending {

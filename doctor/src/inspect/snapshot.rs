@@ -76,10 +76,17 @@ macro_rules! snapshot {
         }
 
         impl Snapshot {
+            /// A snapshot that shares the objects of each kind that a watch keeps complete, except for the nodes and Leases.
+            pub fn watched(&self) -> Self {
+                Self { $($($field: self.$field.watched(),)*)* ..Self::default() }
+            }
+
             async fn list_kinds(&mut self, client: &Client, scope: Scope) {
                 let mut lists = Vec::new();
                 $(if scope >= Scope::$scope {
-                    $(lists.push(list(client, Selector::all()$(.fields($fields))?, &mut self.$field));)*
+                    $(if !self.$field.is_watched {
+                        lists.push(list(client, Selector::all()$(.fields($fields))?, &mut self.$field));
+                    })*
                 })*
                 join_all(lists).await;
             }
@@ -148,22 +155,24 @@ impl Snapshot {
         scope: Scope,
         agent_namespace: Option<&'a str>,
     ) -> BoxFuture<'a, Self> {
-        Self::read_with(client, scope, agent_namespace, true)
+        Self::default().read_rest(client, scope, agent_namespace, true)
     }
 
     /// Reads [`Scope::All`] without the CustomResourceDefinitions, which cost more than all the rest of a small cluster.
     pub fn read_objects(client: &Client) -> BoxFuture<'_, Self> {
-        Self::read_with(client, Scope::All, None, false)
+        Self::default().read_rest(client, Scope::All, None, false)
     }
 
-    fn read_with<'a>(
+    /// Reads all but the [watched](Self::watched) kinds.
+    pub(crate) fn read_rest<'a>(
+        self,
         client: &'a Client,
         scope: Scope,
         agent_namespace: Option<&'a str>,
         has_definitions: bool,
     ) -> BoxFuture<'a, Self> {
         Box::pin(async move {
-            let mut snapshot = Self::default();
+            let mut snapshot = self;
             if scope >= Scope::Network {
                 let ((), definitions, members) = tokio::join!(
                     snapshot.list_kinds(client, scope),

@@ -53,7 +53,7 @@ impl World {
     }
 }
 
-fn all<K: DeserializeOwned + kube::Resource>(objects: Value) -> Listed<K> {
+fn all<K: Clone + DeserializeOwned + kube::Resource>(objects: Value) -> Listed<K> {
     from_value::<Vec<K>>(objects).unwrap().into()
 }
 

@@ -36,15 +36,19 @@ pub(crate) struct Question {
 impl Question {
     /// An empty text is the default.
     pub(crate) fn parse(namespace: &str, port: &str, outside: &str) -> Result<Self, Failure> {
-        let invalid =
-            |text: &str, what: &str| Failure::new(Cause::Invalid, format!("{text:?} is not {what}"));
+        let invalid = |message: &str| Failure::new(Cause::Invalid, message);
         let port = match port {
             "" => None,
-            text => Some(parse_port(text).ok_or_else(|| invalid(text, "a port: write 80 or 53/udp"))?),
+            text => {
+                Some(parse_port(text).ok_or_else(|| invalid("the port is not valid: write 80 or 53/udp"))?)
+            }
         };
         let outside = match outside {
             "" => OUTSIDE,
-            text => text.parse::<IpAddr>().map_err(|_| invalid(text, "an IP address"))?.to_canonical(),
+            text => text
+                .parse::<IpAddr>()
+                .map_err(|_| invalid("the outside address is not an IP address"))?
+                .to_canonical(),
         };
         Ok(Self { namespace: namespace.to_owned(), port, outside })
     }

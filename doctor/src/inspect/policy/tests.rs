@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::inspect::Listed;
 
-pub(crate) fn typed<T: DeserializeOwned + kube::Resource>(value: Value) -> Listed<T> {
+pub(crate) fn typed<T: Clone + DeserializeOwned + kube::Resource>(value: Value) -> Listed<T> {
     serde_json::from_value::<Vec<T>>(value).unwrap().into()
 }
 

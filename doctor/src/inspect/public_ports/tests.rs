@@ -9,7 +9,7 @@ use crate::inspect::request::Failure;
 
 const ALLOCATED: &str = litek8s_crds::node_ports::ANNOTATION_ALLOCATED;
 
-fn all<K: DeserializeOwned + kube::Resource>(objects: Value) -> Listed<K> {
+fn all<K: Clone + DeserializeOwned + kube::Resource>(objects: Value) -> Listed<K> {
     from_value::<Vec<K>>(objects).unwrap().into()
 }
 

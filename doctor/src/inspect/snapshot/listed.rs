@@ -47,6 +47,8 @@ pub struct Listed<K> {
     pub(super) access: Access,
     /// The namespace that was listed in place of all.
     pub(super) only: Option<String>,
+    /// Whether the objects come from a watch.
+    pub(super) is_watched: bool,
 }
 
 impl<K> Listed<K> {
@@ -78,6 +80,20 @@ impl<K> Listed<K> {
                 Err(Failure::new(None, "not all objects are known"))
             }
         }
+    }
+
+    /// Shares the objects, if a watch keeps them complete. Otherwise the result is as if nothing had been listed yet.
+    pub(super) fn watched(&self) -> Self {
+        if !self.is_watched || self.access() != Access::Complete {
+            return Self::default();
+        }
+        // In the order of a list, on which the choice among equal findings depends.
+        let (mut items, mut index) = (Vec::with_capacity(self.items.len()), self.index.clone());
+        for position in index.values_mut().flat_map(BTreeMap::values_mut) {
+            items.push(self.items[*position].clone());
+            *position = items.len() - 1;
+        }
+        Self { items, index, is_watched: true, ..Self::default() }
     }
 
     pub(crate) fn is_narrowed(&self) -> bool {
@@ -124,8 +140,12 @@ impl<K: ResourceExt> Listed<K> {
             .collect()
     }
 
-    pub(super) fn push(&mut self, object: K) {
-        self.items.push(Arc::new(object));
+    /// A clone has no spare capacity. Decoding leaves room for four containers and four volumes, which is most of a pod.
+    pub(super) fn push(&mut self, object: K)
+    where
+        K: Clone,
+    {
+        self.items.push(Arc::new(object.clone()));
         self.index_at(self.items.len() - 1);
     }
 
@@ -191,6 +211,7 @@ impl<K> Default for Listed<K> {
             unreadable: BTreeSet::new(),
             access: Access::Complete,
             only: None,
+            is_watched: false,
         }
     }
 }
@@ -203,7 +224,7 @@ impl<K> Deref for Listed<K> {
     }
 }
 
-impl<K: ResourceExt> From<Vec<K>> for Listed<K> {
+impl<K: ResourceExt + Clone> From<Vec<K>> for Listed<K> {
     fn from(objects: Vec<K>) -> Self {
         let mut listed = Self::default();
         for object in objects {

@@ -20,13 +20,13 @@ pub enum Update {
     Failed(Failure),
 }
 
-impl<K: ResourceExt + DeserializeOwned> Listed<K> {
+impl<K: ResourceExt + Clone + DeserializeOwned> Listed<K> {
     /// Applies one report.
     pub fn update(&mut self, update: Update) {
         self.by_label.take();
         match update {
             Update::Listed(access, objects) => {
-                *self = Self { access, ..Self::default() };
+                *self = Self { access, is_watched: true, ..Self::default() };
                 objects.into_iter().for_each(|object| self.insert(object));
             }
             Update::Applied(object) => self.insert(*object),
@@ -61,6 +61,8 @@ impl<K: ResourceExt + DeserializeOwned> Listed<K> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use k8s_openapi::api::core::v1::Node;
     use serde_json::{Value, json};
 
@@ -88,6 +90,18 @@ mod tests {
         }
         assert_eq!(Vec::from_iter(nodes.sorted().map(ResourceExt::name_any)), ["a", "c", "d"]);
         assert_eq!(nodes.len(), 3);
+    }
+
+    #[test]
+    fn only_the_objects_of_a_working_watch_are_shared() {
+        let mut nodes = listing(json!(["b", "a"].map(object)));
+        let shared = nodes.watched();
+        assert!(shared.is_watched && Arc::ptr_eq(&shared[0], &nodes[1]));
+        assert_eq!(shared.named("", "b"), nodes.named("", "b"));
+        nodes.update(Update::Failed(Failure::new(None, "refused")));
+        for other in [nodes, Listed::default()] {
+            assert!(!other.watched().is_watched && other.watched().is_empty());
+        }
     }
 
     #[test]
