@@ -32,7 +32,7 @@ impl Terminal {
             "--return",
             "--flush",
             "--command",
-            &format!("timeout --foreground 300 sh -c \"$LINE\""),
+            r#"timeout --foreground 300 sh -c "$LINE""#,
         ]);
         command.arg(home.join("typescript")).current_dir(home).env_clear().env("HOME", home);
         command
