@@ -24,6 +24,7 @@ mod neighbour;
 mod pod_links;
 mod policy_routing;
 mod resolve;
+mod route_lookup;
 mod routing;
 mod untagged;
 mod uplinks;
@@ -84,6 +85,7 @@ pub use policy_routing::{
 };
 pub use probe::{KernelGap, MissingFeature, NodeDuties, kernel_gaps, probe};
 pub use prober::{Asker, Claim, Prober};
+pub use route_lookup::TakenRoute;
 pub use routing::{COEXISTENCE_PROTOCOL, DRAIN_PROTOCOL};
 pub use segments::{Segment, SegmentSender, SegmentTap, Tapped};
 pub use tun::Tun;

@@ -66,7 +66,7 @@ async fn one(
     Ok(judge(pod, &way, &found, tables, names))
 }
 
-fn question(pod: IpAddr, mark: u32, flags: RouteFlags) -> RouteMessage {
+pub(crate) fn question(pod: IpAddr, mark: u32, flags: RouteFlags) -> RouteMessage {
     let (family, length) =
         if pod.is_ipv4() { (AddressFamily::Inet, 32) } else { (AddressFamily::Inet6, 128) };
     let mut message = RouteMessage::default();

@@ -1,12 +1,13 @@
 //! Answers `GET /probes` for `litek8s doctor`: this node tries the API's cluster IP, its DNS, the TCP ports and gateways
 //! of its VIPs, its pods' target ports, and `hostNetwork` Services of other sites. The targets come from the API's
 //! objects, never from the request, and TCP probes send no data. The API and the DNS are also tried from a pod's
-//! network, which a firewall treats differently.
+//! network, which a firewall treats differently. `?skip=NAMESPACE/NAME,…` leaves out the VIPs of those Services.
 
 mod dns;
 mod exchange;
 mod gateway;
 mod host_network;
+mod network;
 mod search_domains;
 mod target_ports;
 
@@ -15,6 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::future::{BoxFuture, join_all};
 use http::{Response, StatusCode, Uri};
 use ipnet::IpNet;
@@ -83,22 +85,41 @@ impl WithProbes {
         }
     }
 
-    async fn probes(&self) -> Result<Document, Refusal> {
+    async fn probes(&self, skipped: &str) -> Result<Document, Refusal> {
         let _running = self.running.lock().await;
         let unavailable = |error: String| {
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to list what to probe: {error}"))
         };
         let targets =
             timeout(API_TIMEOUT, self.targets()).await.map_err(|error| unavailable(error.to_string()))?;
-        let (targets, sources) = targets.map_err(|error| unavailable(error.to_string()))?;
+        let (mut targets, sources) = targets.map_err(|error| unavailable(error.to_string()))?;
+        targets.retain(|probe| {
+            probe.kind != ProbeKind::Vip || skipped.split(',').all(|one| one != probe.service)
+        });
         let (mut probes, pings) = tokio::join!(
             join_all(targets.into_iter().take(MAX_PROBES - sources.len()).map(|probe| self.send(probe))),
             join_all(sources.iter().map(gateway::ping)),
         );
         self.repeat_from_pod(&mut probes).await;
         probes.extend(pings.into_iter().flatten());
-        let body = serde_json::to_vec(&probes).unwrap_or_default();
-        Ok(Document { content_type: "application/json", body: body.into() })
+        Ok(json(&probes))
+    }
+
+    /// `peer` is the name of another Node, or empty.
+    async fn network(&self, peer: &str) -> Result<Document, Refusal> {
+        let routes = async {
+            anyhow::ensure!(litek8s_command::is_name(peer), "that is not the name of a Node");
+            let own =
+                self.client.node().borrow().clone().context("this node's Node has not been read yet")?;
+            let peer = timeout(API_TIMEOUT, kube::Api::<Node>::all(self.client.kube()).get(peer)).await??;
+            let _running = self.running.lock().await;
+            Ok(network::routes(&own, &peer).await?)
+        };
+        let failed = |error: anyhow::Error| {
+            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to look up the routes: {error:#}"))
+        };
+        let peer = if peer.is_empty() { None } else { Some(routes.await.map_err(failed)?) };
+        Ok(json(&network::Network { service_proxy: self.service_proxy, peer }))
     }
 
     /// The probes of Services, and one VIP of each VipNetwork from which to ping its gateway.
@@ -117,9 +138,6 @@ impl WithProbes {
             all.extend(host_network::targets(&services, &slices, &nodes, &peers));
         }
         all.extend(target_ports::targets(&slices, self.client.node_name()));
-        if !self.service_proxy {
-            all.retain(|probe| probe.kind != ProbeKind::Api);
-        }
         if self.domain.is_none() {
             all.retain(|probe| !matches!(probe.kind, ProbeKind::ClusterDns | ProbeKind::ForwardedDns));
         } else if !(self.forwards)() {
@@ -167,6 +185,16 @@ impl WithProbes {
     }
 }
 
+fn json(answer: &impl serde::Serialize) -> Document {
+    Document { content_type: "application/json", body: serde_json::to_vec(answer).unwrap_or_default().into() }
+}
+
+/// The value of a parameter of the query; empty if there is none.
+fn parameter(uri: &Uri, name: &str) -> String {
+    let mut all = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    all.find(|(key, _)| key == name).map(|(_, value)| value.into_owned()).unwrap_or_default()
+}
+
 /// All that `node` can probe.
 fn targets(services: &[Service], addresses: &[VipAddress], node: &str) -> Vec<Probe> {
     let spec = |namespace: &str, name: &str| {
@@ -210,14 +238,16 @@ fn is_ready(address: &VipAddress) -> bool {
 
 impl Containers for WithProbes {
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Document, Refusal>> {
-        if path == PROBES_PATH { Box::pin(self.probes()) } else { self.containers.get(path) }
+        if path == PROBES_PATH { Box::pin(self.probes("")) } else { self.containers.get(path) }
     }
 
     fn respond<'a>(&'a self, uri: &'a Uri) -> BoxFuture<'a, Result<Response<Body>, Refusal>> {
-        if uri.path().trim_end_matches('/') == PROBES_PATH {
-            Box::pin(async { self.probes().await.map(Response::from) })
-        } else {
-            self.containers.respond(uri)
+        match uri.path().trim_end_matches('/') {
+            PROBES_PATH => Box::pin(async { self.probes(&parameter(uri, "skip")).await.map(Response::from) }),
+            network::PATH => {
+                Box::pin(async { self.network(&parameter(uri, "peer")).await.map(Response::from) })
+            }
+            _ => self.containers.respond(uri),
         }
     }
 
