@@ -6,6 +6,7 @@ mod url;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inspect::first_line;
 use crate::inspect::objects::{controller, is_client, placed_title, title, tls_secrets, users};
 use anyhow::{Context, bail, ensure};
 use kube::ResourceExt;
@@ -179,6 +180,10 @@ pub(crate) fn follow(
     namespace: &str,
     target: Option<&str>,
 ) -> anyhow::Result<Report> {
+    for text in target.into_iter().chain([namespace]) {
+        let line = first_line(text);
+        ensure!(line == text.trim(), "{line:?} is not a name or a URL: it has several lines, or is too long");
+    }
     let workloads = workloads::all(cluster);
     let mut graph = Graph::of(cluster, &workloads);
     for (object, need) in std::mem::take(&mut report.needs) {

@@ -3,6 +3,7 @@
 //! # Reasons: doctor: volumes and backups
 //!
 //! - `NoStorageClass`: The PVC has no StorageClass, or one that does not exist.
+//! - `SchedulerBypassed`: The PVC waits for the scheduler to choose a node, but its pod has a `nodeName`.
 //! - `NoVolume`: The PVC's PersistentVolume does not exist.
 //! - `NotProvisioned`, `ProvisioningFailed`, `FailedBinding`: No provisioner has acted on the PVC, it has failed, or
 //!   the PVC cannot be bound.
@@ -21,8 +22,12 @@ use crate::{Area, Finding, Report, Severity, Snapshot};
 
 /// How long a provisioner may be silent.
 const GRACE: SignedDuration = SignedDuration::from_secs(30);
+const BYPASS_GRACE: SignedDuration = SignedDuration::from_secs(10);
 /// Set once a provisioner is asked for a volume.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+
+/// Set by the scheduler, before it gives the claim's first pod a node.
+const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// The titles of a pod's claims.
 pub(crate) fn of(pod: &Pod) -> impl Iterator<Item = String> {
@@ -42,6 +47,24 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         let warnings = Warnings::of(cluster);
         report.findings.extend(claims.iter().filter_map(|claim| problem(cluster, claim, &warnings)));
     }
+}
+
+/// A pod of an unbound claim that has a node, which the scheduler has not chosen, and that node.
+fn bypassing_pod<'a>(cluster: &'a Snapshot, claim: &PersistentVolumeClaim) -> Option<(&'a Pod, &'a String)> {
+    let spec = claim.spec.as_ref().filter(|spec| spec.volume_name.as_ref().is_none_or(String::is_empty))?;
+    let class = cluster.storage_classes.named("", spec.storage_class_name.as_ref()?)?;
+    if class.volume_binding_mode.as_deref() != Some("WaitForFirstConsumer")
+        || claim.annotations().contains_key(SELECTED_NODE)
+    {
+        return None;
+    }
+    // The claim may have been listed just before the scheduler chose a node, and the pod just after.
+    let has_waited = |pod: &&Pod| {
+        pod.creation_timestamp().is_some_and(|created| cluster.now.duration_since(created.0) > BYPASS_GRACE)
+    };
+    let pods = cluster.pods.in_namespace(&claim.namespace()?).filter(has_waited);
+    pods.filter(|pod| !litek8s_podspec::is_terminal(pod) && of(pod).any(|used| used == title(claim)))
+        .find_map(|pod| Some((pod, pod.spec.as_ref()?.node_name.as_ref()?)))
 }
 
 fn problem(cluster: &Snapshot, claim: &PersistentVolumeClaim, warnings: &Warnings<'_>) -> Option<Finding> {
@@ -103,6 +126,20 @@ fn problem(cluster: &Snapshot, claim: &PersistentVolumeClaim, warnings: &Warning
                 "recreate the PVC with settings that its StorageClass or volume supports; it has no data yet"
             };
         return found(reason, message.to_owned(), cure);
+    }
+    if let Some((pod, node)) = bypassing_pod(cluster, claim) {
+        let message = format!(
+            "the PVC gets its volume when the scheduler chooses a node, but pod {} has nodeName: {node} and so \
+             bypasses the scheduler",
+            pod.name_any()
+        );
+        let label =
+            cluster.nodes.named("", node).and_then(|node| node.labels().get("kubernetes.io/hostname"));
+        let cure = format!(
+            "replace the pod's nodeName with `nodeSelector: {{kubernetes.io/hostname: {}}}`",
+            label.unwrap_or(node)
+        );
+        return found("SchedulerBypassed", message, &cure);
     }
     claim.creation_timestamp().filter(|created| cluster.now.duration_since(created.0) > GRACE)?;
     let message = format!(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::inspect::{print_wrapped, request};
+use crate::inspect::{first_line, print_wrapped, request};
 use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
@@ -141,7 +141,7 @@ async fn diagnose(options: &Options) -> anyhow::Result<Report> {
         }
     }
     if let (Some(target), Some(why)) = (&options.target, report.findings.first()) {
-        bail!("failed to check {target}: {}; {}", why.message, why.cure);
+        bail!("failed to check {}: {}; {}", first_line(target), why.message, why.cure);
     }
     let is_unreachable = report.findings.iter().any(|found| found.reason == "ApiUnreachable");
     let is_useful = |asked: &anyhow::Result<_>| is_unreachable || is_unready && matches!(asked, Ok(Some(_)));

@@ -1,25 +1,31 @@
 //! What a diagnosis reads beside the snapshot: objects of all other kinds, the pods' ConfigMaps, recent drops, logs,
 //! and role bindings. Each part has a limit in number and time. It reads no Secret.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `EvidenceIncomplete`: Some ConfigMaps, RoleBindings or metrics were not read, because a request failed or a limit
+//!   was reached.
 
 pub(crate) mod bindings;
 pub(crate) mod errors;
 pub(crate) mod facts;
 mod kinds;
 pub(crate) mod logs;
+pub(crate) mod networks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::inspect::objects::containers;
-use crate::inspect::request;
+use crate::inspect::request::{self, Failure};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::{Client, ResourceExt};
 use serde_json::Value;
 
-use crate::Snapshot;
 use crate::servers::Servers;
+use crate::{Area, Finding, Severity, Snapshot};
 pub(crate) use kinds::{Kinds, Object, Progress};
 
 const CONCURRENCY: usize = 16;
@@ -51,6 +57,23 @@ pub(crate) struct Dropped {
     pub(crate) is_egress: bool,
 }
 
+/// The finding that `what` was not read, or not all of it.
+pub(crate) fn gap(failure: &Failure, area: Area, what: &str) -> Finding {
+    match failure.is_forbidden() {
+        true => failure.unchecked(area, what),
+        false => Finding::new(Severity::Unchecked, area, what, "EvidenceIncomplete", &failure.message),
+    }
+}
+
+fn late(timeout: Duration) -> Failure {
+    Failure::new(None, format!("no answer within {} s", timeout.as_secs()))
+}
+
+/// A request with the time for evidence.
+async fn json(client: &Client, path: &str) -> Result<Value, Failure> {
+    tokio::time::timeout(TIMEOUT, request::json(client, path)).await.map_err(|_| late(TIMEOUT))?
+}
+
 /// The results that come within `timeout`, in any order.
 async fn collect<T>(requests: Vec<BoxFuture<'_, T>>, timeout: Duration) -> Vec<T> {
     let deadline = tokio::time::Instant::now() + timeout;
@@ -77,8 +100,12 @@ fn keyed_config_maps(container: &Container) -> impl Iterator<Item = &String> {
     variables.filter_map(|one| Some(&one.value_from.as_ref()?.config_map_key_ref.as_ref()?.name))
 }
 
-/// Those that pods use, first in `namespace`. One that cannot be read is left out.
-pub(crate) async fn config_maps(client: &Client, cluster: &Snapshot, namespace: Option<&str>) -> ConfigMaps {
+/// Those that pods use, first in `namespace`, and a finding if any there, or without a namespace any at all, is unread.
+pub(crate) async fn config_maps(
+    client: &Client,
+    cluster: &Snapshot,
+    namespace: Option<&str>,
+) -> (ConfigMaps, Option<Finding>) {
     let mut wanted = BTreeSet::new();
     for pod in cluster.pods.iter() {
         let home = pod.namespace().unwrap_or_default();
@@ -89,15 +116,34 @@ pub(crate) async fn config_maps(client: &Client, cluster: &Snapshot, namespace: 
             }
         }
     }
+    let counts = |home: &str| namespace.is_none_or(|own| own == home);
+    let count = wanted.iter().filter(|(_, home, _)| counts(home)).count();
     let mut requests: Vec<BoxFuture<'_, _>> = Vec::new();
     for (_, home, name) in wanted.into_iter().take(MAX_CONFIG_MAPS) {
         requests.push(Box::pin(async move {
             let path = format!("/api/v1/namespaces/{home}/configmaps/{name}");
-            let object: Value = request::json(client, &path).await.unwrap_or_default();
-            ((home, name), values(&object))
+            ((home, name), request::json::<Value>(client, &path).await.map(|object| values(&object)))
         }));
     }
-    collect(requests, TIMEOUT).await.into_iter().collect()
+    let (mut read, mut failed) = (ConfigMaps::new(), None);
+    for (key, answer) in collect(requests, TIMEOUT).await {
+        match answer {
+            Err(failure) if failure.code != Some(404) => {
+                failed = failed.or(counts(&key.0).then_some(failure))
+            }
+            answer => read.extend([(key, answer.unwrap_or_default())]),
+        }
+    }
+    let unread = count - read.keys().filter(|(home, _)| counts(home)).count();
+    let failure = failed.unwrap_or_else(|| match count > MAX_CONFIG_MAPS {
+        true => Failure::new(
+            None,
+            format!("at most {MAX_CONFIG_MAPS} are read; check one namespace with -n NAME"),
+        ),
+        false => late(TIMEOUT),
+    });
+    let what = format!("the Services that are named in {unread} of {count} ConfigMaps");
+    (read, (unread > 0).then(|| gap(&failure, Area::Services, &what)))
 }
 
 fn values(config_map: &Value) -> BTreeMap<String, String> {
@@ -107,15 +153,17 @@ fn values(config_map: &Value) -> BTreeMap<String, String> {
     short.map(|(key, text)| (key.clone(), text.to_owned())).collect()
 }
 
-/// None without the query API, or the right to use it.
-pub(crate) async fn drops(client: &Client, cluster: &Snapshot) -> BTreeSet<Dropped> {
+/// None on a cluster without the query API.
+pub(crate) async fn drops(client: &Client, cluster: &Snapshot) -> Result<BTreeSet<Dropped>, Failure> {
     if cluster.policies.is_empty() && cluster.cluster_policies.is_empty() {
-        return BTreeSet::new();
+        return Ok(BTreeSet::new());
     }
-    let answer = tokio::time::timeout(TIMEOUT, request::json::<Value>(client, DROPS_PATH)).await;
-    let answer = answer.ok().and_then(Result::ok).unwrap_or_default();
+    let answer = match json(client, DROPS_PATH).await {
+        Err(failure) if failure.code == Some(404) => Value::Null,
+        answer => answer?,
+    };
     let series = answer["data"]["result"].as_array().into_iter().flatten();
-    series.filter_map(|one| dropped(cluster, &one["metric"])).collect()
+    Ok(series.filter_map(|one| dropped(cluster, &one["metric"])).collect())
 }
 
 /// The samples outlast the pod and the policy.

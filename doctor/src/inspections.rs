@@ -1,11 +1,11 @@
 //! What the nodes have said about some of their pods, and what that shows about a port. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::inspect::objects::title;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use litek8s_podspec::facts::PodFacts;
 
 /// The facts about a pod, or why there are none.
@@ -27,6 +27,13 @@ impl Inspections {
     pub(crate) fn of(&self, pod: &Pod) -> Inspection<'_> {
         self.get(pod).unwrap_or(Err("the node was not asked"))
     }
+}
+
+/// The TCP ports in the containers' specs.
+pub(crate) fn declared_ports<'a>(containers: impl IntoIterator<Item = &'a Container>) -> BTreeSet<u16> {
+    let ports = containers.into_iter().flat_map(|container| container.ports.iter().flatten());
+    let tcp = ports.filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
+    tcp.filter_map(|port| port.container_port.try_into().ok()).collect()
 }
 
 /// What a finding says about a cause, and the fix if that cause is certain.
@@ -64,6 +71,18 @@ impl Explanation {
                 fix: (!open.is_empty()).then_some(fix),
             }
         }
+    }
+
+    /// The same by the `declared` ports, for a pod whose listeners are not known.
+    pub(crate) fn of_declared(declared: &BTreeSet<u16>, port: u16, setting: &str) -> Self {
+        if declared.is_empty() || declared.contains(&port) {
+            return Self::default();
+        }
+        let declared = Vec::from_iter(declared.iter().map(u16::to_string)).join(" and ");
+        Self::new(
+            format!("the pod declares port {declared}, and not port {port}"),
+            format!("correct {setting}, unless the program also listens on port {port}"),
+        )
     }
 
     /// The message with the evidence added.

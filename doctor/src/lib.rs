@@ -33,6 +33,7 @@ mod local_volumes;
 mod log_references;
 mod moved_servers;
 mod network;
+mod node_addresses;
 mod nodes;
 mod notifications;
 mod outdated;
@@ -155,8 +156,10 @@ async fn examine(
         cluster.relist_in(&client, namespace).await;
     }
     let judged = Box::pin(async {
-        let config_maps = evidence::config_maps(&client, &cluster, namespace).await;
-        judge(&client, &cluster, &Evidence { servers, kinds, config_maps }, inquiry).await
+        let (config_maps, gap) = evidence::config_maps(&client, &cluster, namespace).await;
+        let mut report = judge(&client, &cluster, &Evidence { servers, kinds, config_maps }, inquiry).await;
+        report.findings.extend(gap.into_iter().chain(std::mem::take(&mut report.missing_evidence)));
+        report
     });
     let mut report = progress.during("logs and details about pods", Some(&cluster), judged).await;
     report.public = namespace.is_none().then(|| PublicPorts::of(&cluster));
@@ -187,9 +190,14 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
     let Evidence { servers, kinds, config_maps } = evidence;
     let probed = Vec::from_iter(answers.iter().flat_map(|(_, answer)| answer.iter().flatten()));
     let mut report = Report::default();
-    report.inspections = evidence::facts::read(client, cluster, namespace, &probed).await;
+    let (inspections, networks) = tokio::join!(
+        evidence::facts::read(client, cluster, namespace, &probed),
+        evidence::networks::read(client, cluster, &answers, mode)
+    );
+    report.inspections = inspections;
     servers::check(servers, cluster, &mut report);
     nodes::check(cluster, &mut report);
+    node_addresses::check(cluster, &mut report);
     moved_servers::check(cluster, &mut report);
     runtime::check(cluster, &mut report);
     workloads::check(cluster, &mut report);
@@ -202,12 +210,21 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
             evidence::logs::quote(client, &mut report).await;
         }
     };
-    let (drops, errors, ()) = tokio::join!(
+    let (drops, (errors, unread_logs), ()) = tokio::join!(
         evidence::drops(client, cluster),
         evidence::errors::read(client, cluster, namespace, &failing),
         quote_logs
     );
     errors.into_iter().for_each(|problem| report.add_problem(problem));
+    report.chain_only.extend(unread_logs);
+    let drops = drops.unwrap_or_else(|failure| {
+        report.chain_only.push(evidence::gap(
+            &failure,
+            Area::Services,
+            "the packets that policies have dropped",
+        ));
+        Default::default()
+    });
     let bindings = match log_references::needs_bindings(cluster, &report) {
         true => evidence::bindings::read(client).await,
         false => None,
@@ -218,18 +235,20 @@ async fn judge(client: &Client, cluster: &Snapshot, evidence: &Evidence, inquiry
     claims::size::check(cluster, &mut report);
     standbys::check(cluster, &mut report);
     storage::check(cluster, &mut report);
-    network::check_mesh(cluster, &mut report);
+    network::check_mesh(cluster, &networks, &mut report);
     services::check(cluster, &mut report);
     podless_services::check(cluster, &mut report);
     policies::check(cluster, &mut report);
     dns::check(cluster, &mut report);
     network::check_vips(VipDiagnosis::new(cluster), cluster, &mut report);
-    probes::run(cluster, answers, mode, &mut report).await;
+    probes::run(cluster, answers, &networks, mode, &mut report).await;
     kernel::check(cluster, &mut report);
     calls::check(cluster, config_maps, &drops, knows_services, &mut report);
     ingresses::check(cluster, &mut report);
     fences::check(cluster, &mut report);
-    shared_namespaces::check(cluster, &evidence::bindings::role_bindings(client).await, &mut report);
+    let (role_bindings, gap) = evidence::bindings::role_bindings(client).await;
+    shared_namespaces::check(cluster, &role_bindings, &mut report);
+    report.missing_evidence.extend(gap);
     backups::check(cluster, &mut report);
     recovery::check(cluster, &mut report);
     notifications::check(cluster, &mut report);

@@ -1,5 +1,7 @@
 //! The mesh, its relays and the VIPs, which the controllers' own code judges.
 
+mod path_faults;
+
 use crate::inspect::objects::{is_client, placed_title, title, users};
 use crate::inspect::request::Failure;
 use crate::inspect::{MeshDiagnosis, Reported, VipDiagnosis};
@@ -8,11 +10,12 @@ use kube::ResourceExt;
 use litek8s_crds::{MeshPeer, names};
 
 use crate::events::mentions;
+use crate::evidence::networks::Networks;
 use crate::report::NOT_IN_USE;
 use crate::services::served;
 use crate::{Area, Finding, Report, Severity, Snapshot};
 
-pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
+pub(crate) fn check_mesh(cluster: &Snapshot, networks: &Networks, report: &mut Report) {
     let Some(nodes) = report.need(&cluster.nodes, Area::Mesh, "the mesh and its relays") else { return };
     let MeshDiagnosis { members, relays, direct, relayed, broken, unknown, .. } = cluster.mesh;
     if members == 0 {
@@ -29,7 +32,12 @@ pub(crate) fn check_mesh(cluster: &Snapshot, report: &mut Report) {
     } else if unknown > 0 {
         report.degrade(Area::Mesh, Severity::Unchecked);
     }
-    report.findings.extend_from_slice(&cluster.mesh.findings);
+    for (position, finding) in cluster.mesh.findings.iter().cloned().enumerate() {
+        report.add(match cluster.mesh.suspects.get(&position) {
+            Some(pair) => path_faults::explain(cluster, networks, pair, finding),
+            None => finding,
+        });
+    }
     report.findings.extend(nodes.iter().filter_map(unknown_relay_value));
     if let Some(peers) =
         report.need(&cluster.mesh_peers, Area::Mesh, "MeshPeers").filter(|peers| !peers.is_empty())

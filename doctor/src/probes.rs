@@ -17,11 +17,15 @@
 
 mod ask;
 mod connect;
+mod coverage;
+mod denied;
+mod outdated;
+mod refusals;
 mod target_ports;
 
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 
-use crate::report::NOT_IN_USE;
+use crate::evidence::networks::Networks;
 use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
 pub(crate) use ask::{Answer, ask_all};
 
@@ -35,10 +39,20 @@ const KINDS: [(ProbeKind, Area); 6] = [
     (ProbeKind::HostNetwork, Area::Services),
 ];
 
-pub(crate) async fn run(cluster: &Snapshot, mut answers: Vec<Answer>, mode: Mode, report: &mut Report) {
+pub(crate) async fn run(
+    cluster: &Snapshot,
+    mut answers: Vec<Answer>,
+    networks: &Networks,
+    mode: Mode,
+    report: &mut Report,
+) {
     answers.retain(|(node, _)| cluster.states.failed(node).is_none());
+    outdated::remove(cluster, &mut answers, report);
     check(&answers, report);
+    coverage::summarize(cluster, &answers, report);
     target_ports::check(cluster, &answers, mode, report);
+    coverage::count_unprobed_services(cluster, &answers, report);
+    refusals::explain(cluster, &answers, networks, report);
     if mode >= Mode::Connect {
         connect::run(cluster, report).await;
     }
@@ -80,28 +94,6 @@ fn check(answers: &[Answer], report: &mut Report) {
         }
     }
     report.findings.extend(forbidden.map(|failure| failure.unchecked(Area::Nodes, "the nodes' probes")));
-    let all = answers.iter().flat_map(|(_, answer)| answer.iter().flatten());
-    for area in [Area::Services, Area::Dns, Area::Vips] {
-        let sent: Vec<&Probe> = all.clone().filter(|probe| KINDS.contains(&(probe.kind, area))).collect();
-        let answered = sent.iter().filter(|probe| probe.failure.is_none()).count();
-        if !sent.is_empty() {
-            report.summarize(area, format!("{answered} of {} probes from the nodes answered", sent.len()));
-        } else if report.areas.iter().any(|known| known.area == area && known.summary != NOT_IN_USE) {
-            report.summarize(area, "not probed by the nodes");
-            // Where the nodes have answered, there was nothing to probe.
-            if answers.iter().all(|(_, answer)| answer.is_err()) {
-                report.degrade(area, Severity::Unchecked);
-            }
-        }
-    }
-    let count = |kind| all.clone().filter(|probe| probe.kind == kind).count();
-    let nodes = count(ProbeKind::ClusterDns);
-    if let without @ 1.. = nodes.saturating_sub(count(ProbeKind::ForwardedDns)) {
-        report.summarize(
-            Area::Dns,
-            format!("external names not checked: no upstream DNS server on {without} of {nodes} nodes"),
-        );
-    }
 }
 
 /// A Service whose endpoints are known to be unreachable needs no second finding.

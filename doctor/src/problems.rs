@@ -236,7 +236,7 @@ impl Watcher {
     async fn read_evidence(&self, cluster: &Snapshot) -> anyhow::Result<Evidence> {
         let client = &self.client;
         let version = servers::version(client).await.map_err(|finding| anyhow!(finding.message))?;
-        let (servers, kinds, config_maps) = tokio::join!(
+        let (servers, kinds, (config_maps, _)) = tokio::join!(
             servers::observe(client, version),
             Kinds::read(client, None),
             evidence::config_maps(client, cluster, None)

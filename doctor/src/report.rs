@@ -65,6 +65,12 @@ pub struct Report {
     /// The links of chains that the checks have found: an object, and one that it depends on.
     #[serde(skip)]
     pub(crate) needs: Vec<(String, String)>,
+    /// What was not read beside the objects. A report has it among its findings, and a notification does without it.
+    #[serde(skip)]
+    pub(crate) missing_evidence: Vec<Finding>,
+    /// By severity: how many more findings there are than entries in `findings`.
+    #[serde(skip)]
+    unlisted: BTreeMap<Severity, usize>,
 }
 
 /// A finding, with the log that may have its cause.
@@ -92,9 +98,10 @@ pub struct AreaSummary {
 }
 
 impl Report {
-    /// How many findings have this severity.
+    /// How many findings have this severity, including those that are only counted.
     pub fn count(&self, severity: Severity) -> usize {
-        self.findings.iter().filter(|finding| finding.severity == severity).count()
+        let listed = self.findings.iter().filter(|finding| finding.severity == severity).count();
+        listed + self.unlisted.get(&severity).unwrap_or(&0)
     }
 
     pub(crate) fn add(&mut self, finding: Finding) {
@@ -168,8 +175,31 @@ impl Report {
             is_clean && is_near && found.severity != Severity::Unchecked
         });
         nearby.sort_by_key(|found| found.severity);
-        nearby.truncate(MAX_ALIKE);
-        Self { chain, nearby, findings, ..Self::default() }
+        let rest = nearby.split_off(nearby.len().min(MAX_ALIKE));
+        nearby.extend(rest.first().map(|first| counting(first, rest.len())));
+        let unchecked =
+            Vec::from_iter(findings.extract_if(.., |found| found.severity == Severity::Unchecked));
+        let mut report = Self { chain, nearby, findings, ..Self::default() };
+        report.add_limited(unchecked);
+        report
+    }
+
+    /// Adds the first findings of each kind, and then one that counts the others.
+    fn add_limited(&mut self, findings: Vec<Finding>) {
+        let kind = |finding: &Finding| (finding.severity, finding.area, finding.reason.clone());
+        let mut counts = BTreeMap::<_, (usize, usize)>::new();
+        findings.iter().for_each(|finding| counts.entry(kind(finding)).or_default().0 += 1);
+        for finding in findings {
+            let (all, seen) = counts.entry(kind(&finding)).or_default();
+            *seen += 1;
+            if *seen <= MAX_ALIKE {
+                self.add(finding);
+            } else if *seen == MAX_ALIKE + 1 {
+                self.add(counting(&finding, *all - MAX_ALIKE));
+            } else {
+                *self.unlisted.entry(finding.severity).or_default() += 1;
+            }
+        }
     }
 
     /// Groups effects with their causes, sorts, and limits the number of findings.
@@ -181,21 +211,24 @@ impl Report {
             }
         }
         self.areas.sort_by_key(|known| known.area);
-        let mut alike: BTreeMap<(Severity, Area, String), Vec<Finding>> = BTreeMap::new();
         let findings = std::mem::take(&mut self.findings);
         findings.iter().for_each(|finding| self.degrade(finding.area, finding.severity));
-        for finding in Finding::group(findings) {
-            alike.entry((finding.severity, finding.area, finding.reason.clone())).or_default().push(finding);
-        }
-        for ((severity, area, reason), mut findings) in alike {
-            findings.sort_by(|a, b| a.object.cmp(&b.object));
-            let more = findings.len().saturating_sub(MAX_ALIKE);
-            self.findings.extend(findings.into_iter().take(MAX_ALIKE));
-            if more > 0 {
-                self.add(Finding::new(severity, area, format!("{more} more"), &reason, "not listed"));
-            }
-        }
+        let mut findings = Finding::group(findings);
+        findings.sort_by_cached_key(|one| (one.severity, one.area, one.reason.clone(), one.object.clone()));
+        self.add_limited(findings);
         self
+    }
+}
+
+/// Stands for `count` findings that are left out, of which this is the first.
+fn counting(first: &Finding, count: usize) -> Finding {
+    let found =
+        Finding::new(first.severity, first.area, format!("{count} more"), &first.reason, "not listed");
+    match namespace_of(&first.object).filter(|_| first.severity != Severity::Unchecked) {
+        Some(namespace) => {
+            found.with_cure(format!("check one namespace, as with `litek8s doctor -n {namespace}`"))
+        }
+        None => found,
     }
 }
 
@@ -227,8 +260,8 @@ impl fmt::Display for Report {
         if !self.nearby.is_empty() {
             writeln!(
                 formatter,
-                "\nNo problem was found in this object or its dependencies. Other findings in the \
-                 namespace:"
+                "\nNo problem was found in this object or its dependencies{}. Other findings in the namespace:",
+                if self.findings.is_empty() { "" } else { ", as far as they were checked" }
             )?;
         }
         self.nearby.iter().try_for_each(|finding| write!(formatter, "\n{finding}"))
@@ -280,7 +313,9 @@ mod tests {
                 "m",
             ));
         }
-        let text = report.finish().to_string();
+        let report = report.finish();
+        assert_eq!(report.count(Severity::Error), 25);
+        let text = report.to_string();
         assert!(text.starts_with("servers   ok       1 live; ready\nnodes     error    "), "{text}");
         assert!(text.contains("\ndns       ?        not checked\n"), "{text}");
         let end = "error    Node 19: NotReady: m\n\nerror    5 more: NotReady: not listed\n\n?        pods: Forbidden: no\n";

@@ -7,6 +7,7 @@ pub(crate) mod mounts;
 pub(crate) mod placement;
 pub(crate) mod pods;
 mod start_faults;
+mod units;
 mod waiting;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ pub(crate) fn check(cluster: &Snapshot, report: &mut Report) {
         } else if let Some(Problem { finding, log }) =
             pods::problem(cluster, pod, &warnings, inspections.of(pod))
         {
+            let finding = units::explain(pod, finding);
             let first = controller(&pod.metadata).map(|owner| {
                 first_replica
                     .entry((owner.uid.as_str(), finding.reason.clone()))

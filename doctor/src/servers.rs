@@ -10,6 +10,7 @@
 //!   finished.
 
 use crate::inspect::request::{self, Failure};
+use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use serde::Deserialize;
 
@@ -49,6 +50,12 @@ struct Certificate {
 /// Whether a server or a node with this version is ours.
 pub(crate) fn is_litek8s(version: &str) -> bool {
     version.contains("litek8s")
+}
+
+/// A kubelet has no probes, and the agent beside it no connection on which it could be asked.
+pub(crate) fn can_be_asked(node: &Node) -> bool {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    info.is_some_and(|info| is_litek8s(&info.kubelet_version))
 }
 
 /// The server's version; without one, the finding that ends the diagnosis.
@@ -200,6 +207,7 @@ mod tests {
             "error the API: ServerNotReady",
             "error Server b: ServerDown",
             "warning Server c: NotVoting",
+            "error the servers: NoQuorum",
             "warning the servers: TwoVoters",
             "warning the certificate of node n: CertificateExpires",
             "warning the CA: RotationUnfinished",

@@ -79,6 +79,7 @@ async fn the_zone_can_be_renamed_and_proxy_and_dns_switched_off() -> Result<()> 
         ensure!(!has_services_table(&cluster)? && !links.contains("litek8s-dns"), "{links}");
         Ok(())
     })?;
+    crate::doctor::fails(&cluster, "error    Node node-1: NoServiceProxy")?;
     agent.terminate()?;
     cluster.passed()
 }

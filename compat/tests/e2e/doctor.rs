@@ -7,6 +7,8 @@ mod evidence;
 mod mistakes;
 #[path = "doctor/observed.rs"]
 mod observed;
+#[path = "doctor/paths.rs"]
+mod paths;
 #[path = "doctor/servers.rs"]
 mod servers;
 
@@ -104,6 +106,7 @@ async fn each_mistake_is_named_until_it_is_cured() -> Result<()> {
         true,
         &[r#""findings": []"#, "external names not checked: no upstream DNS server on 1 of 1"],
     )?;
+    admin.reads("doctor", true, &["dns       ?        listening on 1 of 1 nodes; 1 of 1 probes"])?;
     kubectl.apply(&forwarders(". nonsense"))?;
     admin.reads("doctor --no-probes", true, &["warning  Node node-1: InvalidConfiguration", "not in use"])?;
     // A machine of the lab, where nobody answers.

@@ -1,10 +1,11 @@
 //! Lists the RoleBindings and ClusterRoleBindings, and which ServiceAccounts they name. It reads no role.
 
-use crate::inspect::request;
+use crate::inspect::request::Failure;
 use kube::Client;
 use serde_json::Value;
 
-use super::TIMEOUT;
+use super::{gap, json};
+use crate::{Area, Finding};
 
 /// Of each of the two kinds.
 const MAX_BINDINGS: usize = 2000;
@@ -19,24 +20,29 @@ pub(crate) struct BoundAccount {
     pub(crate) role: String,
 }
 
-async fn list(client: &Client, kind: &str) -> Option<Value> {
+/// The bindings that were read, and why these are not all.
+async fn list(client: &Client, kind: &str) -> (Vec<Value>, Option<Failure>) {
     let path = format!("/apis/rbac.authorization.k8s.io/v1/{}s?limit={MAX_BINDINGS}", kind.to_lowercase());
-    tokio::time::timeout(TIMEOUT, request::json::<Value>(client, &path)).await.ok()?.ok()
+    let list = match json(client, &path).await {
+        Ok(list) => list,
+        Err(failure) => return (Vec::new(), Some(failure)),
+    };
+    let is_cut = list["metadata"]["continue"].as_str().is_some_and(|token| !token.is_empty());
+    let limit = is_cut.then(|| Failure::new(None, format!("only the first {MAX_BINDINGS} are read")));
+    (list["items"].as_array().cloned().unwrap_or_default(), limit)
 }
 
-/// None for a user who may not list them in all namespaces.
-pub(crate) async fn role_bindings(client: &Client) -> Vec<Value> {
-    let list = list(client, "RoleBinding").await;
-    list.and_then(|mut list| serde_json::from_value(list.get_mut("items")?.take()).ok()).unwrap_or_default()
+/// With a finding if some were not read.
+pub(crate) async fn role_bindings(client: &Client) -> (Vec<Value>, Option<Finding>) {
+    let (bindings, failure) = list(client, "RoleBinding").await;
+    (bindings, failure.map(|failure| gap(&failure, Area::Runtime, "the RoleBindings")))
 }
 
 /// `None` unless all bindings were read.
 pub(crate) async fn read(client: &Client) -> Option<Vec<BoundAccount>> {
     let list = |kind: &'static str| async move {
-        let list = list(client, kind).await?;
-        let bindings = list["items"].as_array().into_iter().flatten();
-        let all = Vec::from_iter(bindings.flat_map(|binding| accounts(kind, binding)));
-        list["metadata"]["continue"].as_str().is_none_or(str::is_empty).then_some(all)
+        let (bindings, failure) = list(client, kind).await;
+        failure.is_none().then(|| Vec::from_iter(bindings.iter().flat_map(|binding| accounts(kind, binding))))
     };
     let (namespaced, cluster) = tokio::join!(list("RoleBinding"), list("ClusterRoleBinding"));
     Some(namespaced?.into_iter().chain(cluster?).collect())

@@ -1,6 +1,10 @@
 //! Quotes the errors that the programs of ready pods keep logging. Only one namespace is read, and only on request.
+//!
+//! # Reasons: doctor: not checked
+//!
+//! - `LogNotRead`: The log of a ready pod was not searched for errors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::inspect::objects::{container_statuses, controller, is_pod_ready, title};
 use crate::inspect::request;
@@ -10,12 +14,12 @@ use k8s_openapi::api::core::v1::ContainerStatus;
 use kube::Client;
 
 use super::logs::{LIMITS, MAX_LOGS, last_lines};
-use super::{TIMEOUT, collect};
-use crate::Snapshot;
+use super::{TIMEOUT, collect, late};
 use crate::report::Problem;
 use crate::report::doubt::ERRORS_LOGGED;
 use crate::report::log::Log;
 use crate::runtime::pods::{finding, read_log};
+use crate::{Area, Finding, Severity, Snapshot};
 
 /// For so long after its start, a program may wait for others.
 const START_SECONDS: i64 = 15;
@@ -29,15 +33,18 @@ const ERRORS: &str = "connection refused|no route to host|is unreachable|connect
     permission denied|operation not permitted|read-only file system|no space left|can't open|can't create|\
     address already in use|is forbidden|server returned error|certificate verify failed|x509:";
 
-/// Of one pod of each workload that is not among the `failing` objects.
+/// Of one pod of each workload that is not among the `failing` objects. The second list has the pods whose log was
+/// not read.
 pub(crate) async fn read(
     client: &Client,
     cluster: &Snapshot,
     namespace: Option<&str>,
     failing: &BTreeSet<String>,
-) -> Vec<Problem> {
-    let Some(namespace) = namespace else { return Vec::new() };
-    let (mut owners, mut requests) = (BTreeSet::new(), Vec::<BoxFuture<'_, Option<Problem>>>::new());
+) -> (Vec<Problem>, Vec<Finding>) {
+    let Some(namespace) = namespace else { return Default::default() };
+    let (mut owners, mut requests) = (BTreeSet::new(), Vec::<BoxFuture<'_, _>>::new());
+    // By the pod's title and the container's name: why its log has not been read.
+    let mut unread = BTreeMap::new();
     for pod in cluster.pods.in_namespace(namespace) {
         let owner = controller(&pod.metadata).map_or_else(|| title(pod), |owner| owner.uid.clone());
         let is_serving = is_pod_ready(pod) && pod.metadata.deletion_timestamp.is_none();
@@ -49,27 +56,45 @@ pub(crate) async fn read(
             let log = Log::of(pod, &container.name);
             let is_named =
                 [&log.namespace, &log.pod, &log.container].iter().all(|name| litek8s_command::is_name(name));
-            if !is_named || requests.len() >= MAX_LOGS {
+            if !is_named {
                 continue;
             }
+            let key = (title(pod), container.name.clone());
+            if requests.len() >= MAX_LOGS {
+                unread.insert(key, format!("at most {MAX_LOGS} logs are read"));
+                continue;
+            }
+            unread.insert(key.clone(), late(TIMEOUT).message);
             let path = format!(
                 "/api/v1/namespaces/{}/pods/{}/log?container={}&sinceSeconds={seconds}&{LIMITS}",
                 log.namespace, log.pod, log.container
             );
-            requests.push(Box::pin(async move {
-                let lines = repeated(&request::text(client, &path).await.ok()?)?;
+            let problem = move |text: String| {
+                let lines = repeated(&text)?;
                 let message =
                     format!("the pod is ready, but container {} keeps logging errors", log.container);
                 let fix = read_log(pod, &format!(" -c {}", log.container));
                 let finding = finding(pod, ERRORS_LOGGED, message, fix).quoting("the last ones are", &lines);
                 Some(Problem { finding, log: Some(Log { last_lines: lines, ..log }) })
-            }));
+            };
+            requests.push(Box::pin(async move { (key, request::text(client, &path).await.map(problem)) }));
         }
     }
-    let mut found = Vec::from_iter(collect(requests, TIMEOUT).await.into_iter().flatten());
+    let mut found = Vec::new();
+    for (key, answer) in collect(requests, TIMEOUT).await {
+        unread.remove(&key);
+        match answer {
+            Ok(problem) => found.extend(problem),
+            Err(failure) => unread.extend([(key, failure.message)]),
+        }
+    }
     found.sort_by_key(|one| (one.finding.object.clone(), one.finding.message.clone()));
     found.dedup_by_key(|one| one.finding.object.clone());
-    found
+    let unread = unread.into_iter().map(|((pod, container), why)| {
+        let message = format!("the log of container {container} was not searched for errors: {why}");
+        Finding::new(Severity::Unchecked, Area::Runtime, pod, "LogNotRead", message)
+    });
+    (found, unread.collect())
 }
 
 /// The seconds of a running container's log that count.

@@ -1,11 +1,13 @@
-//! Quotes the last lines of the programs that fail. A log that the user may not read, or that comes late, is left out.
+//! Quotes the last lines of the programs that fail. If a log cannot be read, its finding says why.
 
-use crate::inspect::request;
+use std::collections::BTreeMap;
+
+use crate::inspect::request::{self, Failure};
 use futures::future::BoxFuture;
 use kube::Client;
 
 use super::errors::is_error;
-use super::{TIMEOUT, collect};
+use super::{TIMEOUT, collect, late};
 use crate::Report;
 
 pub(super) const MAX_LOGS: usize = 50;
@@ -21,12 +23,14 @@ const MAX_CHARACTERS: usize = 200;
 /// Reads the logs that the checks have asked for, and adds them to their findings.
 pub(crate) async fn quote(client: &Client, report: &mut Report) {
     let mut requests: Vec<BoxFuture<'_, _>> = Vec::new();
-    for (object, log) in &report.logs {
+    let mut texts = BTreeMap::new();
+    for (object, log) in report.logs.iter().filter(|(_, log)| !log.is_replica) {
         let names = [&log.namespace, &log.pod, &log.container];
-        if !log.is_replica
-            && requests.len() < MAX_LOGS
-            && names.iter().all(|name| litek8s_command::is_name(name))
-        {
+        if requests.len() >= MAX_LOGS {
+            texts
+                .insert(object.clone(), Err(Failure::new(None, format!("at most {MAX_LOGS} logs are read"))));
+        } else if names.iter().all(|name| litek8s_command::is_name(name)) {
+            texts.insert(object.clone(), Err(late(TIMEOUT)));
             let path = format!(
                 "/api/v1/namespaces/{}/pods/{}/log?container={}&previous={}&{LIMITS}",
                 log.namespace, log.pod, log.container, log.is_previous
@@ -35,12 +39,19 @@ pub(crate) async fn quote(client: &Client, report: &mut Report) {
             requests.push(Box::pin(async move { (object, request::text(client, &path).await) }));
         }
     }
-    for (object, text) in collect(requests, TIMEOUT).await {
-        let lines = last_lines(&text.unwrap_or_default());
+    texts.extend(collect(requests, TIMEOUT).await);
+    for (object, text) in texts {
         let finding = report.findings.iter_mut().find(|found| found.object == object);
-        if let (Some(finding), Some(log), false) = (finding, report.logs.get_mut(&object), lines.is_empty()) {
-            *finding = finding.clone().quoting("the log ends with", &lines);
-            log.last_lines = lines;
+        let (Some(finding), Some(log)) = (finding, report.logs.get_mut(&object)) else { continue };
+        match text {
+            Ok(text) => {
+                log.last_lines = last_lines(&text);
+                *finding = finding.clone().quoting("the log ends with", &log.last_lines);
+            }
+            Err(failure) if failure.is_forbidden() => {
+                finding.add_output("you are not allowed to read the log")
+            }
+            Err(failure) => finding.add_output(&format!("the log was not read: {failure}")),
         }
     }
 }

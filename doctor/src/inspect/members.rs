@@ -3,6 +3,7 @@
 //! # Reasons: doctor: servers
 //!
 //! - `ServerDown`: A server does not answer.
+//! - `NoQuorum`: The server that answers reaches no majority of the voters.
 //! - `NotVoting`: The cluster cannot count on a server's vote.
 //! - `TwoVoters`: The cluster loses its quorum when either of its two voters stops.
 //! - `SinglePointOfFailure`: The cluster loses its quorum with one machine.
@@ -112,6 +113,18 @@ impl Members {
         silent.map(|server| server.name.as_str())
     }
 
+    /// Those that are live, and those that are down.
+    fn voters(&self) -> (Vec<&Server>, Vec<&Server>) {
+        let voters =
+            self.servers.iter().filter(|server| ["leader", "voter", "witness"].contains(&&*server.role));
+        voters.partition(|server| server.live)
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        let (live, down) = self.voters();
+        !down.is_empty() && live.len() <= down.len()
+    }
+
     /// What is wrong with the servers, their quorum and their VIPs.
     pub fn findings(&self) -> Vec<Finding> {
         let of_all = |reason: &str, message: &str, cure: &str| {
@@ -119,10 +132,15 @@ impl Members {
         };
         let mut found = Vec::from_iter(self.servers.iter().filter_map(|server| server.finding(self)));
         found.extend(self.servers.iter().flat_map(Server::health_findings));
-        let voters =
-            self.servers.iter().filter(|server| ["leader", "voter", "witness"].contains(&&*server.role));
-        let (live, down): (Vec<&Server>, Vec<&Server>) = voters.partition(|server| server.live);
+        let (live, down) = self.voters();
         let voters = live.len() + down.len();
+        if self.lacks_quorum() {
+            let message =
+                format!("only {} of {voters} voters are live, so the cluster has no quorum", live.len());
+            let cure = "start the other servers, and check the network between them; if they are gone permanently, \
+                        recover the quorum (docs/operate/high-availability.md#when-quorum-is-permanently-lost)";
+            found.push(Finding { severity: Severity::Error, ..of_all("NoQuorum", &message, cure) });
+        }
         if voters > 2 && live.len() == voters / 2 + 1 {
             let message = format!(
                 "only {} of {voters} voters are live, so the cluster loses its quorum if one more stops",
@@ -183,6 +201,10 @@ impl Server {
                 .iter()
                 .find(|other| other.live && other.raft_address == *raft_address)
             {
+                // Removing a member is a write.
+                _ if members.lacks_quorum() => {
+                    "start the server, and open that port to the other servers".to_owned()
+                }
                 Some(Self { name: other, .. }) => format!(
                     "{other} has the same address: if it is that machine, reinstalled, run `litek8s server remove {name}`, \
                      because {name} still counts towards the quorum; otherwise start {name}"
@@ -246,16 +268,35 @@ mod tests {
     }
 
     #[test]
+    fn without_a_quorum_no_server_is_to_be_removed() {
+        for (voters, down, lacks_quorum) in
+            [(3, 1, false), (3, 2, true), (2, 1, true), (4, 2, true), (5, 2, false)]
+        {
+            let member = |number| json!({"name": format!("s{number}"), "role": "voter", "live": number >= down, "raftAddress": format!("{number}")});
+            let members: Members =
+                from_value(json!({"servers": Vec::from_iter((0..voters).map(member))})).unwrap();
+            let found = members.findings();
+            assert_eq!(found.iter().any(|one| one.reason == "NoQuorum"), lacks_quorum, "{found:?}");
+            assert_eq!(
+                found.iter().any(|one| one.cure.contains("server remove")),
+                !lacks_quorum,
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
     fn a_dead_member_whose_address_another_has_gets_that_one_named() {
         let member = |name, live, address| json!({"name": name, "role": "voter", "live": live, "raftAddress": address});
         let servers = [
             member("a", true, "192.0.2.1:6444"),
             member("b", false, "192.0.2.2:6444"),
             member("c", false, "192.0.2.3:6444"),
+            member("d", true, "192.0.2.4:6444"),
             member("fresh", true, "192.0.2.3:6444"),
         ];
         let found = from_value::<Members>(json!({"servers": servers})).unwrap().findings();
-        let [off, ghost] = &found[..] else { panic!("{found:?}") };
+        let [off, ghost, _] = &found[..] else { panic!("{found:?}") };
         assert!(off.cure.starts_with("start the server"), "{off}");
         assert!(ghost.cure.starts_with("fresh has the same address"), "{ghost}");
         assert!(ghost.cure.contains("`litek8s server remove c`"), "{ghost}");

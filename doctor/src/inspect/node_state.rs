@@ -25,6 +25,11 @@ pub use findings::out_of_service_fix;
 /// No Node stays ready with a heartbeat older than this, so such an age shows that the clocks differ.
 const MAX_HEARTBEAT_AGE: SignedDuration = SignedDuration::from_secs(60);
 
+/// How long the reports about a node's paths and pods may be outdated after it has returned.
+const RETURN_TIME: SignedDuration = SignedDuration::from_secs(30);
+/// A node that becomes ready within this time after its creation has joined, and not returned.
+const JOIN_TIME: SignedDuration = SignedDuration::from_secs(10);
+
 /// What is known of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -83,6 +88,7 @@ pub struct NodeHealth {
     pub evidence: String,
     /// Its condition `Ready`, which lags behind `state`.
     pub ready_condition: bool,
+    has_just_returned: bool,
     zone: Option<String>,
     lan_peers: BTreeSet<String>,
 }
@@ -133,7 +139,7 @@ impl NodeStates {
             Some((name, Agent::new(lease.annotations(), renewed(lease)?, declared_timeouts(lease), now)))
         };
         let agents: BTreeMap<String, Agent> = nodes.iter().filter_map(agent).collect();
-        Self(nodes.iter().map(|node| (node.name_any(), health(node, &agents))).collect())
+        Self(nodes.iter().map(|node| (node.name_any(), health(node, &agents, now))).collect())
     }
 
     /// Reads the states from the Nodes alone.
@@ -156,6 +162,11 @@ impl NodeStates {
         self.0.get(node).filter(|health| health.state != NodeState::Ready)
     }
 
+    /// Whether the node has been ready again for so short a time that a failed probe shows no fault.
+    pub(crate) fn has_just_returned(&self, node: &str) -> bool {
+        self.0.get(node).is_some_and(|health| health.has_just_returned)
+    }
+
     /// The node of an unfinished pod, if the pod's status is outdated or the server's guess because of that node.
     pub fn failed_host(&self, pod: &Pod) -> Option<&NodeHealth> {
         let host = self.failed(pod.spec.as_ref()?.node_name.as_deref()?)?;
@@ -170,7 +181,7 @@ pub fn stand_in_for(pod: &Pod) -> Option<&str> {
     pod.annotations().get(failover::ANNOTATION_STAND_IN_FOR).map(String::as_str)
 }
 
-fn health(node: &Node, agents: &BTreeMap<String, Agent>) -> NodeHealth {
+fn health(node: &Node, agents: &BTreeMap<String, Agent>, now: Timestamp) -> NodeHealth {
     let name = node.name_any();
     let verdict = node_condition(node, failover::CONDITION_REACHABLE).filter(|found| found.status == "False");
     let ready = node_condition(node, "Ready");
@@ -190,6 +201,7 @@ fn health(node: &Node, agents: &BTreeMap<String, Agent>) -> NodeHealth {
         state,
         evidence,
         ready_condition: is_ready(node),
+        has_just_returned: state == NodeState::Ready && has_just_returned(node, now),
         zone: node.labels().get("topology.kubernetes.io/zone").cloned(),
         lan_peers: agents.get(&name).into_iter().flat_map(Agent::lan_peers).map(str::to_owned).collect(),
         name,
@@ -212,6 +224,14 @@ fn by_leases(node: &Node, agents: &BTreeMap<String, Agent>, timed_out: bool) -> 
         }
         Silence::Unobserved => (!timed_out).then_some((NodeState::AgentSilent, heard)),
     }
+}
+
+fn has_just_returned(node: &Node, now: Timestamp) -> bool {
+    let conditions = ["Ready", failover::CONDITION_REACHABLE].map(|kind| node_condition(node, kind));
+    let changes = conditions.into_iter().filter_map(|found| Some(found?.last_transition_time.as_ref()?.0));
+    changes.max().zip(node.creation_timestamp()).is_some_and(|(changed, created)| {
+        changed.duration_since(created.0) > JOIN_TIME && now.duration_since(changed).abs() < RETURN_TIME
+    })
 }
 
 fn is_ready(node: &Node) -> bool {

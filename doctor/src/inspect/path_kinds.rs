@@ -8,7 +8,10 @@ use serde::Serialize;
 
 use super::links::{State, pairs};
 use super::node_state::NodeStates;
-use super::paths::{Member, Mesh};
+use super::paths::{ASK_NODES, Member, Mesh};
+
+/// Why two nodes on a trusted LAN use WireGuard, if no firewall is known to be the cause.
+pub(super) const UNANSWERED: &str = "unencrypted probes get no answer";
 
 /// How two nodes reach each other without a relay between them.
 #[derive(Debug, PartialEq, Serialize)]
@@ -72,11 +75,7 @@ pub(super) fn kind(a: &Member<'_>, b: &Member<'_>) -> Option<Kind> {
             );
             ("WireGuard on the LAN", why)
         }
-        (PathKind::Lan, _, Some(_)) => {
-            let why = "unencrypted probes get no answer; allow ICMP and packets with pod addresses between the two machines, \
-                       and give both the same MTU";
-            ("WireGuard on the LAN", why.to_owned())
-        }
+        (PathKind::Lan, _, Some(_)) => ("WireGuard on the LAN", format!("{UNANSWERED}; {ASK_NODES}")),
         (PathKind::Lan, ..) => ("WireGuard on the LAN", "both are on the same network".to_owned()),
         (PathKind::Udp, ..) => {
             ("WireGuard through routers", "they are on different networks, and UDP gets through".to_owned())
@@ -86,14 +85,14 @@ pub(super) fn kind(a: &Member<'_>, b: &Member<'_>) -> Option<Kind> {
             "they share a public address, and do not reach each other's LAN address".to_owned(),
         ),
         (PathKind::Tls, ..) => {
-            let cause = match [a, b].into_iter().find(|end| end.nat() == NatClass::UdpBlocked) {
-                Some(end) => format!("the network of {} blocks UDP", end.name()),
-                None => "UDP does not get through".to_owned(),
+            let why = match [a, b].into_iter().find(|end| end.nat() == NatClass::UdpBlocked) {
+                Some(end) => format!(
+                    "the network of {} blocks UDP; allow outgoing traffic to the WireGuard port for a faster path",
+                    end.name()
+                ),
+                None => format!("UDP does not get through; {ASK_NODES}"),
             };
-            (
-                "WireGuard over TLS",
-                format!("{cause}; allow the WireGuard port (UDP 51820 by default) for a faster path"),
-            )
+            ("WireGuard over TLS", why)
         }
         (PathKind::Unknown, ..) => return None,
     };

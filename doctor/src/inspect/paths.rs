@@ -18,6 +18,9 @@ use super::objects::{nat, node_condition};
 
 pub(super) const NOT_PROVEN: &str = "the direct path is not confirmed yet";
 
+/// The fix for a path whose fault the Nodes do not show. `doctor` replaces it when it has asked the two agents.
+pub(crate) const ASK_NODES: &str = "let `litek8s doctor` probe the route and the MTU between the nodes";
+
 /// All nodes, by name.
 pub(super) struct Mesh<'a>(BTreeMap<String, Member<'a>>);
 
@@ -26,6 +29,7 @@ pub(super) struct Member<'a> {
     pub(super) fact: NodeFact,
     pub(super) state: NodeState,
     pub(super) paths: Option<PathReport>,
+    has_just_returned: bool,
     node: &'a Node,
 }
 
@@ -122,9 +126,10 @@ impl<'a> Mesh<'a> {
             nodes.iter().map(|node| (node.name_any(), &**node)).collect();
         let member = |fact: NodeFact| {
             let node = *by_name.get(&fact.name)?;
+            let (state, has_just_returned) = (states.of(&fact.name), states.has_just_returned(&fact.name));
             Some((
                 fact.name.clone(),
-                Member { node, paths: PathReport::of(node), state: states.of(&fact.name), fact },
+                Member { node, paths: PathReport::of(node), state, has_just_returned, fact },
             ))
         };
         Self(mesh::facts(nodes).into_iter().filter_map(member).collect())
@@ -145,6 +150,7 @@ impl<'a> Mesh<'a> {
             reports.into_iter().flatten().flat_map(|report| &report.failed).collect();
         let relays = failed.into_iter().filter_map(|name| self.get(name));
         relays
+            .filter(|relay| [from, to, relay].iter().all(|one| !one.has_just_returned))
             .filter(|relay| !relay.state.is_lost() && !relay.is_cut_from(from) && !relay.is_cut_from(to))
             .collect()
     }
@@ -159,7 +165,8 @@ impl<'a> Mesh<'a> {
         relays().next().filter(|_| relays().all(|relay| relay.state.is_lost()))
     }
 
-    /// The path from one node to another; `None` if it is direct, if both are lost, or if the mesh does not connect them.
+    /// The path from one node to another; `None` if it is direct, if both are lost, if the mesh does not connect them,
+    /// or if its failure is known only from reports that a node's return has outdated.
     pub(super) fn path<'m>(&self, from: &'m Member<'a>, to: &Member<'a>) -> Option<Path<'m>> {
         if from.name() == to.name() || (from.state.is_lost() && to.state.is_lost()) {
             return None;
@@ -181,14 +188,20 @@ impl<'a> Mesh<'a> {
         if let Some(relay) = self.lost_relay(from, to) {
             return broken(format!("there is no direct path, and the relay {relay}"), String::new());
         }
+        let relay = route.relay().and_then(|relay| self.get(relay));
+        let is_outdated = [from, to].into_iter().chain(relay).any(|one| one.has_just_returned);
         match route {
-            Route::Via(relay) => Some(self.relayed(from, to, relay)),
+            Route::Via(relay) => {
+                Some(self.relayed(from, to, relay)).filter(|path| !(path.broken && is_outdated))
+            }
             Route::Direct | Route::Unreachable => match [from, to].iter().find(|end| !end.is_ready()) {
                 Some(end) => broken(end.to_string(), String::new()),
+                None if is_outdated || self.members().any(|one| one.fact.relay && one.has_just_returned) => {
+                    None
+                }
                 None => {
                     let (cause, cure) = indirect(from, to);
-                    let cure = cure
-                        .unwrap_or("open the WireGuard port (UDP 51820 by default) on one of the two nodes");
+                    let cure = cure.unwrap_or(ASK_NODES);
                     let others = |one: &&Member<'a>| one.name() != from.name() && one.name() != to.name();
                     let relays = match self.members().filter(others).any(|one| one.fact.relay) {
                         true => "no relay reaches both",

@@ -10,6 +10,9 @@ const HTTP_STATUS: &str = "HTTP probe failed with statuscode: ";
 const IMAGE_FAILURES: [&str; 4] =
     ["Failed to pull image", "Error: ErrImage", "Error: ImagePullBackOff", "Error: InvalidImageName"];
 
+/// The most characters of [`first_line`]. A refusal by RBAC needs about 300.
+const MAX_LINE: usize = 400;
+
 /// The message of an Event, in two parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quotation<'a> {
@@ -40,6 +43,13 @@ impl<'a> Quotation<'a> {
         };
         Self { summary, output: output.trim() }
     }
+}
+
+/// As much of an input as an error quotes.
+pub(crate) fn first_line(text: &str) -> String {
+    let text = text.trim();
+    let line = String::from_iter(text.lines().next().unwrap_or_default().chars().take(MAX_LINE));
+    if line.len() < text.len() { line + "…" } else { line }
 }
 
 fn of_probe(message: &str) -> (&str, &str) {

@@ -15,10 +15,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::finding::{Area, Finding, Severity};
+use super::quotation::first_line;
 
 /// The time for one request, or for all pages of one list.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_BODY_MIB: usize = 16;
+/// The most failed checks of `/readyz` that are kept.
+const MAX_FAILED_CHECKS: usize = 20;
 
 /// A request without the wanted answer. In JSON it is its message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -56,7 +59,7 @@ impl Failure {
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         if let Some(kube::Error::Api(status)) = error.downcast_ref() {
-            return Self { code: Some(status.code), message: status.message.clone() };
+            return Self { code: Some(status.code), message: first_line(&status.message) };
         }
         Self { code: None, message: readable(&format!("{error:#}")).into_owned() }
     }
@@ -106,7 +109,12 @@ fn refusal(status: StatusCode, body: &str) -> Failure {
     let document: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
     let plain = (!body.is_empty() && !body.starts_with('<')).then_some(body);
     let message = document["message"].as_str().or(document["error"].as_str()).or(plain);
-    Failure::new(Some(status.as_u16()), message.map_or_else(|| status.to_string(), str::to_owned))
+    let checks = body.lines().filter(|line| line.starts_with("[-]")).take(MAX_FAILED_CHECKS);
+    let checks = checks.map(first_line).reduce(|all, next| format!("{all}\n{next}"));
+    Failure::new(
+        Some(status.as_u16()),
+        checks.or(message.map(first_line)).unwrap_or_else(|| status.to_string()),
+    )
 }
 
 /// The server's `gitVersion`.
@@ -116,8 +124,12 @@ pub async fn version(client: &Client) -> Result<String, Failure> {
 
 /// Like [`text`], decoded.
 pub async fn json<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
-    let unreadable =
-        |error| Failure { code: None, message: format!("failed to parse the response to {path}: {error}") };
+    let unreadable = |error: serde_json::Error| {
+        Failure::new(
+            None,
+            format!("failed to parse the response to {path}: {}", first_line(&error.to_string())),
+        )
+    };
     serde_json::from_str(&text(client, path).await?).map_err(unreadable)
 }
 
@@ -131,6 +143,12 @@ mod tests {
             (r#"{"kind":"Status","message":"pods is forbidden"}"#, "pods is forbidden"),
             (r#"{"status":"error","errorType":"bad_data","error":"unclosed ("}"#, "unclosed ("),
             ("[-]disk failed", "[-]disk failed"),
+            (
+                "[+]ping ok\n[-]disk failed\n[-]leader failed\nreadyz check failed",
+                "[-]disk failed\n[-]leader failed",
+            ),
+            ("a proxy's page\nwith more lines", "a proxy's page…"),
+            (&"é".repeat(1000), &("é".repeat(400) + "…")),
             ("<html>", "401 Unauthorized"),
         ] {
             assert_eq!(refusal(StatusCode::UNAUTHORIZED, body), Failure::new(Some(401), message));

@@ -9,8 +9,9 @@ use kube::{Client, ResourceExt};
 use litek8s_crds::{PROBES_PATH, Probe};
 use tokio::sync::watch;
 
+use super::denied;
 use crate::nodes::disk_failure;
-use crate::servers::is_litek8s;
+use crate::servers::can_be_asked;
 
 /// How many nodes are asked at a time.
 const CONCURRENCY: usize = 32;
@@ -22,13 +23,13 @@ pub(crate) type Answer = (String, Result<Vec<Probe>, Failure>);
 
 pub(crate) async fn ask_all(client: &Client, cluster: &Snapshot) -> Vec<Answer> {
     let states = watch::Sender::new(cluster.states.clone());
-    let mut asked = Vec::new();
+    let (mut asked, denied) = (Vec::new(), denied::services(cluster));
     // The probes connect a pod, which takes a write to the disk.
     for node in cluster.ready_nodes().into_iter().filter(|node| disk_failure(node).is_none()) {
-        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
-        // A kubelet has no probes, and the agent beside it no connection on which it could be asked.
-        if info.is_some_and(|info| is_litek8s(&info.kubelet_version)) {
-            asked.push(ask(client, node.name_any(), states.subscribe()));
+        if can_be_asked(node) {
+            let skipped = denied.iter().filter(|(holder, _)| *holder == node.name_any());
+            let skipped = Vec::from_iter(skipped.map(|(_, service)| service.as_str())).join(",");
+            asked.push(ask(client, node.name_any(), skipped, states.subscribe()));
         }
     }
     let recheck = async {
@@ -43,8 +44,14 @@ pub(crate) async fn ask_all(client: &Client, cluster: &Snapshot) -> Vec<Answer> 
     }
 }
 
-async fn ask(client: &Client, node: String, mut states: watch::Receiver<NodeStates>) -> Answer {
-    let path = format!("/api/v1/nodes/{node}/proxy{PROBES_PATH}");
+async fn ask(
+    client: &Client,
+    node: String,
+    skipped: String,
+    mut states: watch::Receiver<NodeStates>,
+) -> Answer {
+    let query = if skipped.is_empty() { skipped } else { format!("?skip={skipped}") };
+    let path = format!("/api/v1/nodes/{node}/proxy{PROBES_PATH}{query}");
     let failed = async { drop(states.wait_for(|states| states.failed(&node).is_some()).await) };
     let answer = tokio::select! {
         answer = request::json(client, &path) => answer,

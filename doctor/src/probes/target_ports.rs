@@ -10,14 +10,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::inspect::objects::{controller, key, ports, title};
+use crate::inspect::objects::{containers, controller, key, ports, title};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt;
 use litek8s_crds::{Probe, ProbeFailure, ProbeKind};
 use litek8s_policy_compiler::pod_addresses;
 
 use super::Answer;
-use crate::inspections::{Explanation, Inspections};
+use crate::inspections::{Explanation, Inspections, declared_ports};
 use crate::runtime::pods::read_log;
 use crate::services::{self, selected};
 use crate::{Area, Finding, Mode, Report, Severity, Snapshot};
@@ -30,7 +30,7 @@ pub(super) fn check(cluster: &Snapshot, answers: &[Answer], mode: Mode, report: 
     }
     if !by_port.is_empty() {
         let open = by_port.values().filter(|all| all.iter().all(|probe| probe.failure.is_none())).count();
-        report.summarize(Area::Services, format!("{open} of {} target ports open", by_port.len()));
+        report.summarize(Area::Services, format!("{open} of {} TCP target ports open", by_port.len()));
     }
     report
         .findings
@@ -82,6 +82,11 @@ fn finding(cluster: &Snapshot, probes: &[&Probe], inspections: &Inspections) -> 
         Some(Err(why)) => Explanation::not_checked(why),
         Some(Ok(None)) | None => Explanation::default(),
     };
+    if *failure == ProbeFailure::Refused && !matches!(listeners, Some(Ok(Some(_)))) {
+        let declared = declared_ports(closed.into_iter().flat_map(containers));
+        let by_spec = Explanation::of_declared(&declared, probe.target.port(), "the Service's targetPort");
+        cause = if by_spec.fix.is_some() { by_spec } else { cause };
+    }
     if let Some(open) = unrelated.filter(|_| *failure == ProbeFailure::Refused) {
         cause.fix = Some(format!(
             "pod {} answers, but belongs to another workload; check whether the Service's selector \

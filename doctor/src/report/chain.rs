@@ -12,6 +12,9 @@ use crate::{Area, Finding, Severity};
 /// The most objects that are printed.
 const MAX_LINKS: usize = 30;
 
+/// The reasons which say that a part of the evidence is missing, and name no object.
+const LIMITS: [&str; 3] = ["EvidenceIncomplete", "KindsNotChecked", "TooManyPorts"];
+
 /// One object of the chain.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Link {
@@ -34,7 +37,8 @@ pub(super) fn narrow(objects: Vec<(String, Option<String>)>, findings: &mut Vec<
     let is_gap = |finding: &Finding| {
         finding.area != Area::Servers && ["Forbidden", "RequestFailed"].contains(&&*finding.reason)
     };
-    findings.retain(|finding| is_gap(finding) || !touched(finding).is_empty());
+    let is_limit = |finding: &Finding| LIMITS.contains(&finding.reason.as_str());
+    findings.retain(|finding| is_gap(finding) || is_limit(finding) || !touched(finding).is_empty());
     findings.sort_by_cached_key(|finding| {
         (finding.severity, doubt::rank(finding), touched(finding).into_iter().min())
     });

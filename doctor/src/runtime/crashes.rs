@@ -10,16 +10,12 @@ use crate::inspect::objects::{container_problem, containers};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 
-use super::mounts::mount_of;
 use super::pods::{GRACE, finding, read_log};
 use super::{failed_probes, start_faults};
 use crate::events::{Warnings, excerpt, with_error};
 use crate::inspections::{Explanation, Inspection};
 use crate::report::Problem;
 use crate::report::log::Log;
-
-/// That of a file from a ConfigMap or Secret.
-const DEFAULT_MODE: i32 = 0o644;
 
 /// What has ended a container.
 enum Cause<'a> {
@@ -125,20 +121,7 @@ fn mode_fix(pod: &Pod, container: &str) -> Option<String> {
         .chain(&container.args)
         .flatten()
         .flat_map(|word| word.split([' ', ';', '\n']));
-    words.find_map(|path| {
-        let (_, volume) = mount_of(pod, container, path)?;
-        let config_map = volume.config_map.as_ref().map(|source| (source.default_mode, &source.items));
-        let (mode, items) =
-            config_map.or(volume.secret.as_ref().map(|source| (source.default_mode, &source.items)))?;
-        let is_plain = mode.unwrap_or(DEFAULT_MODE) & 0o111 == 0
-            && items.iter().flatten().all(|item| item.mode.is_none());
-        is_plain.then(|| {
-            format!(
-                "the files in the volume {} are not executable; set defaultMode: 0755 on the volume",
-                volume.name
-            )
-        })
-    })
+    words.find_map(|path| start_faults::mode_fix(pod, container, path))
 }
 
 #[cfg(test)]

@@ -5,10 +5,13 @@ use k8s_openapi::api::core::v1::{Container, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::start_faults::without_arguments;
-use crate::inspections::{Explanation, Inspection};
+use crate::inspections::{Explanation, Inspection, declared_ports};
 
 /// How rustls and Go's TLS client report an answer in plain text.
 const NOT_TLS: [&str; 3] = ["invalidcontenttype", "http response to https", "does not look like a tls"];
+
+const TIMEOUTS: [&str; 3] = ["timeout", "timed out", "deadline exceeded"];
+const SETTING: &str = "the probe's port";
 
 /// `failure` is the message of the Event. `was_stopped` is whether the node has ended the container for it.
 pub(super) fn explain(
@@ -49,11 +52,11 @@ fn of_probe(
     if failure.contains("statuscode") {
         return None;
     }
-    let facts = match facts {
-        Ok(facts) => facts,
-        Err(why) => return Some(Explanation::not_checked(why)),
-    };
     if let Some(exec) = &probe.exec {
+        let facts = match facts {
+            Ok(facts) => facts,
+            Err(why) => return Some(Explanation::not_checked(why)),
+        };
         let program = exec.command.as_ref()?.first()?;
         return facts.containers.get(&container.name)?.missing_probe_programs.contains(program).then(|| {
             let fix = "correct the probe's command, which must be a program in the image";
@@ -61,8 +64,44 @@ fn of_probe(
             Explanation::new(format!("neither the image nor a volume has the program {program}"), fix)
         });
     }
-    let listeners = if was_stopped { &facts.listeners_when_stopped } else { &facts.listeners };
-    Some(Explanation::of_port(listeners.as_ref()?, port(container, probe)?, "the probe's port"))
+    let port = port(container, probe)?;
+    let declared = declared_ports([container]);
+    let listeners =
+        facts.map(|facts| if was_stopped { &facts.listeners_when_stopped } else { &facts.listeners });
+    let (mut cause, is_closed) = match listeners {
+        Ok(Some(listeners)) => {
+            (Explanation::of_port(listeners, port, SETTING), listeners.iter().all(|at| at.port() != port))
+        }
+        Ok(None) | Err(_) if failure.contains("refused") => {
+            (Explanation::of_declared(&declared, port, SETTING), true)
+        }
+        Ok(None) => (Explanation::default(), false),
+        Err(why) => (Explanation::not_checked(why), false),
+    };
+    // A program that declares the port may open it after its others.
+    if was_stopped && is_closed && (cause.fix.is_none() || declared.contains(&port)) {
+        cause.fix = Some(more_time(container, probe, failure, port));
+    } else if cause.fix.is_none() && TIMEOUTS.iter().any(|words| failure.contains(words)) {
+        let waits = format!("the probe's timeoutSeconds is {}", probe.timeout_seconds.unwrap_or(1));
+        cause.evidence =
+            Some(cause.evidence.map_or_else(|| waits.clone(), |seen| format!("{seen}; {waits}")));
+    }
+    Some(cause)
+}
+
+/// The fix for a program that is stopped before it listens.
+fn more_time(container: &Container, probe: &Probe, failure: &str, port: u16) -> String {
+    let attempts =
+        i64::from(probe.failure_threshold.unwrap_or(3)) * i64::from(probe.period_seconds.unwrap_or(10));
+    let seconds = i64::from(probe.initial_delay_seconds.unwrap_or(0)) + attempts;
+    let step = match (failure.starts_with("startup"), &container.startup_probe) {
+        (true, _) => "raise the startupProbe's failureThreshold".to_owned(),
+        (false, None) => "give it more time with a startupProbe".to_owned(),
+        (false, Some(_)) => format!("make the startupProbe wait for port {port}"),
+    };
+    format!(
+        "the probe allows about {seconds} s for the program to listen on port {port}; if it is still starting then, {step}"
+    )
 }
 
 /// `None` for a probe of another host.
@@ -85,6 +124,31 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_program_that_is_stopped_before_it_listens_gets_more_time() {
+        let silent: PodFacts = from_value(json!({"listenersWhenStopped": []})).unwrap();
+        let partly: PodFacts = from_value(json!({"listenersWhenStopped": ["0.0.0.0:9090"]})).unwrap();
+        for (kind, declared, facts, expected) in [
+            (
+                "Liveness",
+                80,
+                Ok(&silent),
+                "about 30 s for the program to listen on port 81; if it is still starting then, give",
+            ),
+            ("Startup", 80, Ok(&silent), "raise the startupProbe's failureThreshold"),
+            ("Liveness", 81, Ok(&partly), "with a startupProbe"),
+            ("Liveness", 80, Ok(&partly), "correct the probe's port"),
+            ("Liveness", 81, Err("a kubelet"), "with a startupProbe"),
+            ("Liveness", 80, Err("a kubelet"), "correct the probe's port"),
+        ] {
+            let probe = format!("{}Probe", kind.to_lowercase());
+            let container = json!({"name": "c", "ports": [{"containerPort": declared}], probe: {"tcpSocket": {"port": 81}}});
+            let failure = format!("{kind} probe failed: Connection refused");
+            let fix = explain(Some(&from_value(container).unwrap()), &failure, facts, true).fix.unwrap();
+            assert!(fix.contains(expected), "{kind}, {declared}, {facts:?}: {fix}");
+        }
+    }
 
     #[test]
     fn a_probe_is_to_be_changed_only_if_the_node_has_seen_why() {

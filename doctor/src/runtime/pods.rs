@@ -17,7 +17,7 @@ use kube::ResourceExt;
 
 use super::crashes::keeps_ending;
 use super::waiting::not_ready;
-use super::{placement, start_faults};
+use super::{placement, start_faults, units};
 use crate::events::{RESTORE_COMMAND, VOLUME_COMMAND, Warnings, fix_for, mentions, with_error};
 use crate::inspections::Inspection;
 use crate::report::Problem;
@@ -209,5 +209,8 @@ pub(super) fn failed_for_good(pod: &Pod) -> Option<Problem> {
         status.message.as_deref().unwrap_or(pod_state(pod))
     );
     let cure = format!("{}; then delete the pod", read_log(pod, ""));
-    Some(Problem { finding: finding(pod, "PodFailed", message, cure), log: Log::of_failed(pod) })
+    Some(Problem {
+        finding: units::explain(pod, finding(pod, "PodFailed", message, cure)),
+        log: Log::of_failed(pod),
+    })
 }

@@ -3,26 +3,48 @@
 use crate::inspect::objects::containers;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use litek8s_podspec::facts::{ContainerFacts, StartFault};
-use litek8s_podspec::{MEMORY, container_limits};
 
 use super::mounts::mount_of;
 use crate::inspections::{Explanation, Inspection};
 
-/// No OCI runtime starts a process in less memory.
-const MIN_MEMORY_BYTES: i64 = 256 << 10;
+/// That of a file from a ConfigMap or Secret.
+const DEFAULT_MODE: i32 = 0o644;
+const SPLIT_COMMAND: &str = "correct the container's command: each of its words must be an item of the list";
 
 /// For a container that its runtime has refused to start.
 pub(super) fn of_refusal(pod: &Pod, container: &str, facts: Inspection<'_>) -> Explanation {
-    let spec = containers(pod).find(|one| one.name == container);
-    let limit = spec
-        .map(|spec| container_limits(spec).get(MEMORY))
-        .filter(|bytes| (1..MIN_MEMORY_BYTES).contains(bytes));
-    if let Some(bytes) = limit {
-        let fix = "raise the container's resources.limits.memory; write Mi for mebibytes, because m means a \
-                   thousandth of a byte";
-        return Explanation::new(format!("the container's memory limit is {bytes} bytes"), fix);
+    match facts {
+        Ok(_) => of_program(pod, container, facts).unwrap_or_default(),
+        Err(why) => of_command(pod, container).unwrap_or_else(|| Explanation::not_checked(why)),
     }
-    facts.map_or_else(Explanation::not_checked, |_| of_program(pod, container, facts).unwrap_or_default())
+}
+
+/// What the container's command shows by itself.
+fn of_command(pod: &Pod, container: &str) -> Option<Explanation> {
+    let spec = containers(pod).find(|one| one.name == container)?;
+    let program = spec.command.as_ref()?.first()?;
+    if program.contains(char::is_whitespace) {
+        let evidence =
+            format!("the first item of the command, \"{}\", has several words", without_arguments(program));
+        return Some(Explanation::new(evidence, SPLIT_COMMAND));
+    }
+    Some(Explanation { evidence: None, fix: Some(mode_fix(pod, spec, program)?) })
+}
+
+/// If `path` is a file of a ConfigMap or Secret that nobody may execute.
+pub(super) fn mode_fix(pod: &Pod, container: &Container, path: &str) -> Option<String> {
+    let (_, volume) = mount_of(pod, container, path)?;
+    let config_map = volume.config_map.as_ref().map(|source| (source.default_mode, &source.items));
+    let (mode, items) =
+        config_map.or(volume.secret.as_ref().map(|source| (source.default_mode, &source.items)))?;
+    let is_plain =
+        mode.unwrap_or(DEFAULT_MODE) & 0o111 == 0 && items.iter().flatten().all(|item| item.mode.is_none());
+    is_plain.then(|| {
+        format!(
+            "the files in the volume {} are not executable; set defaultMode: 0755 on the volume",
+            volume.name
+        )
+    })
 }
 
 /// `None` unless the node has found a fault.
@@ -33,7 +55,7 @@ pub(super) fn of_program(pod: &Pod, container: &str, facts: Inspection<'_>) -> O
     Some(match fault.as_ref()? {
         StartFault::Missing if program.contains(char::is_whitespace) => Explanation::new(
             format!("the image has no program \"{}\"", without_arguments(program)),
-            "correct the container's command: each of its words must be an item of the list",
+            SPLIT_COMMAND,
         ),
         StartFault::Missing => Explanation::new(
             format!("neither the image nor a volume has the program {program}"),
@@ -115,9 +137,8 @@ mod tests {
 
     #[test]
     fn a_refused_container_gets_a_fix_only_for_a_cause_that_was_observed() {
-        let pod = |memory: &str| {
-            let container = json!({"name": "c", "resources": {"limits": {"memory": memory}},
-                "volumeMounts": [{"name": "conf", "mountPath": "/bin"}]});
+        let pod = || {
+            let container = json!({"name": "c", "volumeMounts": [{"name": "conf", "mountPath": "/bin"}]});
             from_value(
                 json!({"metadata": {}, "spec": {"volumes": [{"name": "conf"}], "containers": [container]}}),
             )
@@ -126,16 +147,30 @@ mod tests {
         let facts = |fault| -> PodFacts {
             from_value(json!({"containers": {"c": {"program": "web", "fault": fault}}})).unwrap()
         };
-        let hidden = of_refusal(&pod("1Gi"), "c", Ok(&facts(json!({"kind": "hidden", "mount": "/bin"}))));
+        let hidden = of_refusal(&pod(), "c", Ok(&facts(json!({"kind": "hidden", "mount": "/bin"}))));
         assert!(hidden.fix.is_some() && hidden.after("").contains("conf is mounted over /bin"), "{hidden:?}");
         for fault in [json!(null), json!({"kind": "ofALaterRelease"})] {
-            assert_eq!(of_refusal(&pod("1Gi"), "c", Ok(&facts(fault))), Explanation::default());
+            assert_eq!(of_refusal(&pod(), "c", Ok(&facts(fault))), Explanation::default());
         }
         let one_word =
             json!({"containers": {"c": {"program": "db -p hunter2", "fault": {"kind": "missing"}}}});
-        let one_word = of_refusal(&pod("1Gi"), "c", Ok(&from_value(one_word).unwrap()));
+        let one_word = of_refusal(&pod(), "c", Ok(&from_value(one_word).unwrap()));
         assert_eq!(one_word.evidence.unwrap(), "the image has no program \"db …\"");
-        assert_eq!(of_refusal(&pod("1Gi"), "c", Err("no answer")), Explanation::not_checked("no answer"));
-        assert!(of_refusal(&pod("128m"), "c", Err("no answer")).fix.unwrap().contains("mebibytes"));
+        assert_eq!(of_refusal(&pod(), "c", Err("no answer")), Explanation::not_checked("no answer"));
+    }
+
+    #[test]
+    fn without_the_node_only_the_command_itself_shows_a_cause() {
+        for (command, mode, expected) in [
+            ("/data/run.sh", 0o644, Some("defaultMode")),
+            ("/data/run.sh", 0o755, None),
+            ("sleep 600", 0o755, Some("each of its words")),
+        ] {
+            let pod = json!({"metadata": {}, "spec": {"volumes": [{"name": "v", "configMap": {"defaultMode": mode}}],
+                "containers": [{"name": "c", "command": [command], "volumeMounts": [{"name": "v", "mountPath": "/data"}]}]}});
+            let fix = of_refusal(&from_value(pod).unwrap(), "c", Err("a kubelet")).fix;
+            assert_eq!(fix.is_some(), expected.is_some(), "{command}: {fix:?}");
+            assert!(fix.unwrap_or_default().contains(expected.unwrap_or_default()));
+        }
     }
 }

@@ -93,6 +93,7 @@ async fn the_faults_of_servers_are_found_without_probes_and_without_a_quorum() -
         );
         Ok((report, progress))
     })?;
+    ensure!(report.contains("the servers: NoQuorum") && !report.contains("server remove"), "{report}");
     ensure!(progress.contains("found so far: the API: ServerNotReady"), "{progress}");
     ensure!(report.contains("runtime   ?        not checked") && !report.contains(" ok "), "{report}");
     machines.cluster.passed()

@@ -22,7 +22,7 @@ use litek8s_crds::PathKind;
 use crate::inspect::finding::{Area, Finding, Severity};
 use crate::inspect::links::{self, Pair, State};
 use crate::inspect::node_state::NodeStates;
-use crate::inspect::path_kinds::{Kind, kind};
+use crate::inspect::path_kinds::{Kind, UNANSWERED, kind};
 use crate::inspect::paths::{Member, Mesh, Path};
 
 /// The state of the mesh. Pairs count only nodes that are in the mesh.
@@ -44,6 +44,8 @@ pub struct MeshDiagnosis {
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
     /// The findings of the areas mesh and relays.
     pub findings: Vec<Finding>,
+    /// By the position of a finding whose cause may be a route or an MTU: the first pair that it is about.
+    pub(crate) suspects: BTreeMap<usize, [String; 2]>,
 }
 
 impl MeshDiagnosis {
@@ -73,11 +75,11 @@ impl MeshDiagnosis {
             if let Some(Kind { kind, why, .. }) =
                 kind(from, to).filter(|kind| kind.is_fallback && state == State::Direct)
             {
-                pairs.fallbacks.entry((kind, why)).or_default().push(format!(
-                    "{} and {}",
-                    from.name(),
-                    to.name()
-                ));
+                pairs
+                    .fallbacks
+                    .entry((kind, why))
+                    .or_default()
+                    .push([from, to].map(|end| end.name().to_owned()));
             }
             let Some(path) = paths.first().filter(|_| are_ready) else { continue };
             for (one, other) in [(from, to), (to, from)].into_iter().filter(|_| path.broken) {
@@ -86,7 +88,7 @@ impl MeshDiagnosis {
             }
             pairs.note(&mesh, from, to, path);
         }
-        diagnosis.findings.extend(pairs.findings(&mesh));
+        pairs.report(&mesh, &mut diagnosis);
         diagnosis
     }
 }
@@ -116,7 +118,7 @@ struct Pairs {
     /// For each relay that is lost: the pairs that have no path without it.
     lost: BTreeMap<String, Vec<String>>,
     /// The pairs that work, but on a slower kind of path than they could: by that kind and its reason.
-    fallbacks: BTreeMap<(PathKind, String), Vec<String>>,
+    fallbacks: BTreeMap<(PathKind, String), Vec<[String; 2]>>,
     unproven: Vec<String>,
 }
 
@@ -140,15 +142,16 @@ impl Pairs {
         }
     }
 
-    fn findings(mut self, mesh: &Mesh<'_>) -> Vec<Finding> {
-        let mut found = Vec::new();
+    fn report(mut self, mesh: &Mesh<'_>, diagnosis: &mut MeshDiagnosis) {
+        let MeshDiagnosis { findings: found, suspects, .. } = diagnosis;
         // A pair is reported at the end that has more such pairs, which is more likely the cause.
         let mut names: Vec<String> = self.cut.keys().cloned().collect();
         names.sort_by_key(|name| std::cmp::Reverse(self.cut.get(name).map(BTreeMap::len)));
         for name in names {
             let mut peers = self.cut.remove(&name).unwrap_or_default();
             peers.retain(|peer, _| self.cut.contains_key(peer));
-            let Some((cause, cure)) = peers.values().next() else { continue };
+            let Some((first, (cause, cure))) = peers.first_key_value() else { continue };
+            suspects.insert(found.len(), [name.clone(), first.clone()]);
             let peers: Vec<String> = peers.keys().cloned().collect();
             let message = format!("the node has no path to {}: {cause}", few(&peers));
             let finding =
@@ -179,6 +182,9 @@ impl Pairs {
                 ("NotRouted", "uses WireGuard on a trusted LAN")
             };
             let (cause, cure) = why.split_once("; ").unwrap_or((&why, ""));
+            let is_suspect = kind == PathKind::Tls || cause == UNANSWERED;
+            suspects.extend(pairs.first().filter(|_| is_suspect).map(|pair| (found.len(), pair.clone())));
+            let pairs = Vec::from_iter(pairs.iter().map(|pair| pair.join(" and ")));
             let message = format!("traffic between {} {way}: {cause}", few(&pairs));
             found.push(
                 Finding::new(Severity::Warning, Area::Mesh, "the mesh", reason, message).with_cure(cure),
@@ -192,7 +198,6 @@ impl Pairs {
             let finding = Finding::new(Severity::Unchecked, Area::Mesh, "the mesh", "NotProven", message);
             found.push(finding.with_cure("run this again in a few seconds"));
         }
-        found
     }
 }
 
@@ -233,6 +238,31 @@ mod tests {
         nodes[..2].iter_mut().for_each(|node| lose(node, "CutOff"));
         let cut = diagnose(&nodes);
         assert_eq!((cut.direct, cut.relayed, cut.broken, cut.unknown, cut.findings.len()), (0, 0, 2, 1, 0));
+    }
+
+    #[test]
+    fn a_path_is_not_called_broken_just_after_a_node_has_returned() {
+        let created: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
+        let after = |seconds| created + jiff::SignedDuration::from_secs(seconds);
+        for (route, failed) in [("unreachable", &[][..]), ("via cloud", &["cloud"])] {
+            for (index, ready, now, is_broken) in
+                [(0, 600, 605, false), (2, 600, 605, false), (0, 600, 640, true), (0, 1, 5, true)]
+            {
+                let mut nodes = homes(route, failed);
+                let node = Arc::make_mut(&mut nodes[index]);
+                node.metadata.creation_timestamp =
+                    serde_json::from_value(json!(created.to_string())).unwrap();
+                let condition =
+                    node.status.as_mut().unwrap().conditions.as_mut().unwrap().last_mut().unwrap();
+                condition.last_transition_time =
+                    serde_json::from_value(json!(after(ready).to_string())).unwrap();
+                let leases: [k8s_openapi::api::coordination::v1::Lease; 0] = [];
+                let mesh = MeshDiagnosis::of(&nodes, &NodeStates::new(&nodes, &leases, after(now)));
+                let severities = Vec::from_iter(mesh.findings.iter().map(|one| one.severity));
+                let expected = if is_broken { Severity::Error } else { Severity::Unchecked };
+                assert_eq!(severities, [expected], "{route}, {index}, {ready}, {now}");
+            }
+        }
     }
 
     #[test]

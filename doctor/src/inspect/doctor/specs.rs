@@ -17,6 +17,7 @@ use litek8s_crds::{VipConfigSpec, names};
 
 use crate::inspect::finding::{Area, Finding, Severity};
 use crate::inspect::objects::title;
+use crate::inspect::quotation::first_line;
 use crate::inspect::snapshot::vips::VipSnapshot;
 
 /// The bits of the packet mark that kube-proxy uses by default.
@@ -39,8 +40,9 @@ pub(super) fn findings(snapshot: &VipSnapshot) -> Vec<Finding> {
         let value = node.annotations().get(names::ANNOTATION_DRAIN);
         if let Some(value) = value.filter(|value| !["true", "false"].contains(&value.as_str())) {
             let message = format!(
-                "the annotation {} has the unknown value {value:?}, so the node is not drained",
-                names::ANNOTATION_DRAIN
+                "the annotation {} has the unknown value {:?}, so the node is not drained",
+                names::ANNOTATION_DRAIN,
+                first_line(value)
             );
             found.push(
                 warning(format!("Node {}", node.name_any()), "UnknownValue", message)
@@ -53,7 +55,7 @@ pub(super) fn findings(snapshot: &VipSnapshot) -> Vec<Finding> {
             if let Some(value) =
                 service.annotations().get(key).filter(|value| !values.contains(&value.as_str()))
             {
-                let message = format!("the annotation {key} has the unknown value {value:?}");
+                let message = format!("the annotation {key} has the unknown value {:?}", first_line(value));
                 let cure = format!("set the annotation to {}", values.join(" or "));
                 found.push(warning(title(&**service), "UnknownValue", message).with_cure(cure));
             }
@@ -80,8 +82,10 @@ fn config(spec: &VipConfigSpec, snapshot: &VipSnapshot) -> Vec<Finding> {
     }
     if let Some(Err(entry)) = named_pod_networks(&snapshot.objects) {
         let key = names::ANNOTATION_POD_NETWORKS;
-        let message =
-            format!("the annotation {key} is ignored, because {entry:?} is not a network in CIDR notation");
+        let message = format!(
+            "the annotation {key} is ignored, because {:?} is not a network in CIDR notation",
+            first_line(&entry)
+        );
         let cure = "list networks such as 10.244.0.0/16, separated by commas";
         found.push(warning(object, "UnknownValue", message).with_cure(cure));
     }
