@@ -5,7 +5,7 @@ import { withCommands } from "./commands.js";
 import { h } from "./dom.js";
 import { counted } from "./format.js";
 import { printed } from "./hidden.js";
-import { cut, unknown, when } from "./knowledge.js";
+import { cut, outage, unknown, when } from "./knowledge.js";
 import { linked, namespaceOf, titleLink } from "./links.js";
 import { empty, pill } from "./parts.js";
 import { to } from "./route.js";
@@ -30,7 +30,7 @@ export function problemOf(object) {
 /** The same for a table, which also says if the object was not checked. @param {string} object */
 export function verdict(object) {
   const { data, failure } = diagnosis();
-  if (!data && !failure) return unknown("checking…");
+  if (!data && !failure && !outage()) return unknown("checking…");
   return problemOf(object) || ((!data?.answered || data.verdicts[object]) && unknown("not checked"));
 }
 
@@ -50,12 +50,22 @@ export function countFindings(matches) {
   );
 }
 
-/** The findings about an object, or with an effect on it. @param {string} object @param {Child} otherwise */
-export function findingsAbout(object, otherwise = null, maxEffects = 2) {
-  const draw = (/** @type {Finding[]} */ all) => [
-    findingList(all.slice(0, MAX_OF_OBJECT), maxEffects) || otherwise,
-    cut(all.length - MAX_OF_OBJECT),
-  ];
+/**
+ * The findings about an object, or with an effect on it.
+ * @param {string} object
+ * @param {{ otherwise?: Child, maxEffects?: number, isWell?: boolean }} options If it is well, failed nodes are folded.
+ */
+export function findingsAbout(object, { otherwise, maxEffects = 2, isWell = false } = {}) {
+  const draw = (/** @type {Finding[]} */ all) => {
+    const shown = all.slice(0, MAX_OF_OBJECT);
+    const { past = [], own = [] } = Object.groupBy(shown, (one) => (isWell && one.area === "nodes" ? "past" : "own"));
+    const summary = h("summary", {}, "A node on which it had pods has failed");
+    return [
+      findingList(own, maxEffects) || otherwise,
+      past.length > 0 && h("details.unchecked", {}, summary, findingList(past, maxEffects)),
+      cut(all.length - shown.length),
+    ];
+  };
   return when(use("findings_about", 2, { object }), draw, CHECKING);
 }
 

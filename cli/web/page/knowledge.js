@@ -29,7 +29,8 @@ export function unknown(word, why) {
 
 /** In place of a value that an answer lacks. @param {Answer<unknown>} answer */
 export function unmeasured({ data, failure }) {
-  if (!failure || failure.cause === "pending") return unknown(data ? "not measured" : "loading…");
+  if (!failure || failure.cause === "pending")
+    return unknown(data ? "not measured" : outage() ? "unavailable" : "loading…");
   const words = /** @type {Labels} */ ({ forbidden: "not allowed", notFound: "not measured" });
   return unknown(words[failure.cause] ?? "unavailable", failure.message);
 }

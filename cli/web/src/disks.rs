@@ -1,13 +1,13 @@
 //! What the nodes say about their disks and volumes. Each node is asked by itself, so that a slow one delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kube::{Client, ResourceExt};
 use litek8s_client::local_volumes::{self, Directory};
+use litek8s_doctor::inspect::objects::local_place;
 use litek8s_doctor::inspect::{NodeState, Snapshot, request};
-use litek8s_protocol::local_path;
 use serde::{Deserialize, Serialize};
 
 use crate::memo::Memo;
@@ -89,11 +89,10 @@ impl Disks {
         let mut memos = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         memos.retain(|(node, _), _| objects.nodes.named("", node).is_some());
         let mut answers = BTreeMap::new();
-        for node in objects.nodes.iter() {
-            if source == Source::LocalVolumes && !node.annotations().contains_key(local_path::DIRECTORY) {
-                continue;
-            }
-            let name = node.name_any();
+        let holders =
+            BTreeSet::from_iter(objects.volumes.iter().filter_map(local_place).map(|[node, _]| node));
+        let names = objects.nodes.iter().map(ResourceExt::name_any);
+        for name in names.filter(|name| source == Source::Summary || holders.contains(name)) {
             let answer = match objects.states.of(&name) {
                 NodeState::Ready | NodeState::NotReady => {
                     // Measuring local volumes walks through all of their files.

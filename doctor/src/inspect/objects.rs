@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    Container, ContainerStatus, Event, Node, NodeCondition, Pod, PodCondition, Service, ServicePort,
+    Container, ContainerStatus, Event, Node, NodeCondition, PersistentVolume, Pod, PodCondition, Service,
+    ServicePort,
 };
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::Ingress;
@@ -14,6 +15,7 @@ use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 use litek8s_crds::policy::{Port, Protocol};
 use litek8s_crds::{NatClass, VipAddress, VipGateway, names};
+use litek8s_protocol::local_path;
 
 /// `namespace/name`
 pub fn key<K: ResourceExt>(object: &K) -> String {
@@ -46,6 +48,11 @@ pub fn tls_secrets(ingress: &Ingress) -> Vec<String> {
     let entries = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten());
     let names = entries.filter_map(|entry| entry.secret_name.as_deref()).filter(|name| !name.is_empty());
     names.map(|name| format!("{}/{name}", ingress.namespace().unwrap_or_default())).collect()
+}
+
+/// The node and the path of a `local-path` volume.
+pub fn local_place(volume: &PersistentVolume) -> Option<[&String; 2]> {
+    Some([volume.annotations().get(local_path::NODE)?, &volume.spec.as_ref()?.local.as_ref()?.path])
 }
 
 /// The owner that controls an object.

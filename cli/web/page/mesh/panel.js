@@ -142,7 +142,7 @@ export function nodePanel(node, cluster, pairs, metrics, close) {
   return card(
     name,
     [node.ready ? pill("good", "ready") : pill("bad", node.state), close],
-    findingsAbout(`Node ${name}`, node.evidence && banner("bad", node.evidence)),
+    findingsAbout(`Node ${name}`, { otherwise: node.evidence && banner("bad", node.evidence) }),
     facts([
       ["Roles", roles(node).join(", ")],
       ["Addresses", node.addresses.join("\n")],

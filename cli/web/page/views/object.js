@@ -27,7 +27,7 @@ export function objectPanel(kind, namespace = "", name = "", close = null) {
     failure?.cause === "forbidden" && banner("warn", "You are not allowed to read this: ", failure.message),
     hasManifest === false &&
       empty("The web UI does not read objects of this kind. It shows only their findings and Events."),
-    findingsAbout(title, null, 10),
+    findingsAbout(title, { maxEffects: 10 }),
     data && [manifest(kind, namespace, name), commands(kind, namespace, name)],
     details(kind, namespace, name),
   );

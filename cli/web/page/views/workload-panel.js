@@ -103,7 +103,7 @@ export function workloadPanel(workload, unread, close) {
   return card(
     name,
     [h("span.muted", {}, `${kind} in ${namespace}`), close],
-    findingsAbout(`${kind} ${namespace}/${name}`, null, 0),
+    findingsAbout(`${kind} ${namespace}/${name}`, { maxEffects: 0, isWell: workload.state === "healthy" }),
     facts([
       ["Schedule", schedule],
       ["Images", [...new Set(pod?.containers.map(({ image }) => image))].join("\n")],

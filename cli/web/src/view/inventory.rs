@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kube::{Resource, ResourceExt};
-use litek8s_doctor::inspect::objects::{is_endpoint_ready, key, ports, service_of};
+use litek8s_doctor::inspect::objects::{is_endpoint_ready, key, local_place, ports, service_of};
 use litek8s_doctor::inspect::{Access, LastBackup, Snapshot, Standby};
 use litek8s_podspec::{matches_node_selector, quantity};
-use litek8s_protocol::local_path;
 use serde::Serialize;
 
 use super::{Notice, notices};
@@ -180,10 +179,7 @@ fn claim(cluster: &Snapshot, claim: &PersistentVolumeClaim) -> Claim {
         class: spec.and_then(|spec| spec.storage_class_name.clone()),
         capacity: status.and_then(|status| status.capacity.as_ref()?.get("storage")).map(quantity::units),
         volume: spec.and_then(|spec| spec.volume_name.clone()),
-        local: volume.and_then(|volume| {
-            let path = &volume.spec.as_ref()?.local.as_ref()?.path;
-            Some([volume.annotations().get(local_path::NODE)?.clone(), path.clone()])
-        }),
+        local: volume.and_then(local_place).map(|place| place.map(String::clone)),
         backup: cluster.last_backup(claim),
         standby: volume.and_then(|volume| Standby::of(volume, cluster.now)),
     }
