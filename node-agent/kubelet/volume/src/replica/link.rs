@@ -153,23 +153,46 @@ pub(super) struct Output<'a> {
 }
 
 impl Output<'_> {
-    fn write_packet(&mut self) -> io::Result<()> {
-        let compressed = self.compression.as_mut().map_or(Ok(None), |it| it.compress(&self.packet))?;
-        let (bytes, flag) = compressed.as_ref().map_or((&self.packet, 0), |bytes| (bytes, IS_COMPRESSED));
-        let header = u32::try_from(bytes.len()).map_err(io::Error::other)? | flag;
-        self.output.write_all(&header.to_be_bytes())?;
-        self.output.write_all(bytes)?;
-        self.sent += bytes.len() as u64 + 4;
-        self.sent_at = Instant::now();
-        self.packet.clear();
+    /// Writes the packets for `bytes` elsewhere, for [`Self::forward`]. Returns their length.
+    pub(super) fn pack(&mut self, bytes: &[u8], out: &mut dyn Write) -> io::Result<u64> {
+        bytes.chunks(MAX_PACKET).map(|packet| write_packet(packet, self.compression.as_mut(), out)).sum()
+    }
+
+    /// Sends what [`Self::pack`] has written.
+    pub(super) fn forward(&mut self, packets: &mut impl Read) -> io::Result<()> {
+        self.end_packet()?;
+        self.sent += io::copy(packets, &mut self.output)?;
         Ok(())
     }
+
+    fn end_packet(&mut self) -> io::Result<()> {
+        if !self.packet.is_empty() {
+            self.sent += write_packet(&self.packet, self.compression.as_mut(), &mut self.output)?;
+            self.sent_at = Instant::now();
+            self.packet.clear();
+        }
+        Ok(())
+    }
+}
+
+/// Returns the bytes that it has written.
+fn write_packet(
+    packet: &[u8],
+    compression: Option<&mut Compression>,
+    out: &mut dyn Write,
+) -> io::Result<u64> {
+    let compressed = compression.map_or(Ok(None), |it| it.compress(packet))?;
+    let (bytes, flag) = compressed.as_deref().map_or((packet, 0), |bytes| (bytes, IS_COMPRESSED));
+    let header = u32::try_from(bytes.len()).map_err(io::Error::other)? | flag;
+    out.write_all(&header.to_be_bytes())?;
+    out.write_all(bytes)?;
+    Ok(bytes.len() as u64 + 4)
 }
 
 impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.packet.len() == MAX_PACKET {
-            self.write_packet()?;
+            self.end_packet()?;
         }
         let length = bytes.len().min(MAX_PACKET - self.packet.len());
         self.packet.extend_from_slice(&bytes[..length]);
@@ -177,10 +200,7 @@ impl Write for Output<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if !self.packet.is_empty() {
-            self.write_packet()?;
-        }
-        self.output.flush()
+        self.end_packet().and_then(|()| self.output.flush())
     }
 }
 

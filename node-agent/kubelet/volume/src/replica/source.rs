@@ -66,7 +66,7 @@ impl Sink for Outlet<'_, '_> {
         self.written += change.data_length();
         let mut records = self.volume.take().map(Record::Volume).into_iter().chain([change]);
         records.try_for_each(|record| match &mut self.spool {
-            Some(spool) => spool.put(&record),
+            Some(spool) => spool.put(&record, self.deadline.is_none().then_some(&mut self.link.output)),
             None => self.link.put(&record),
         })
     }
