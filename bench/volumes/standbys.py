@@ -11,7 +11,8 @@ full size. The runs without a standby count by their mean, and the node's metric
 A drain's downtime lasts from the end of the old PostgreSQL to the first command of the new container. At the death, the
 loss is the time from the newest transaction that survived to the power cut. The pause is the mean of those that the
 node reports. Processor time, disk reads and memory (`RssAnon`) are those of both agents together. They include the
-agents' other work, such as an occasional walk through a volume to measure its size.
+agents' other work. The idle runs begin when the node has measured the new volume's size, which takes one walk through
+its files, also without a standby.
 """
 
 import argparse
@@ -31,7 +32,7 @@ from harness.client import Client, Json, condition
 from harness.cluster import DevCluster
 from harness.objects import manifest
 from harness.processes import mebibytes, processes
-from harness.programs import TOOLS
+from harness.programs import TOOLS, run
 from harness.report import Row, Table, parse_options, write_result
 from harness.waiting import eventually, wait_for
 from pod_api import TIMEOUT, PodApi
@@ -48,6 +49,8 @@ SAMPLE_INTERVAL = 0.5
 ROUND_INTERVAL = 10
 PAUSE = "litek8s_standby_pause_seconds_total"
 FEW_FILES = 200
+# Seconds. The node waits 2 ms for each file before it measures a volume again.
+MAX_WALK_INTERVAL = 900
 CHANGES = 3
 # It notes the machine's uptime before PostgreSQL starts, and after it has ended.
 DATABASE = """note() { cut -d' ' -f1 /proc/uptime >>/var/lib/postgresql/times; }
@@ -203,15 +206,15 @@ def transaction_rows(binary: Path, megabytes: int, seconds: int) -> Iterator[Row
         pin(cluster, {"server": first, "node-1": first, "node-2": other})
         before = database.run_pgbench(seconds).transactions_per_second
         database.protect()
-        run = database.run_pgbench(seconds)
+        protected = database.run_pgbench(seconds)
         database.unprotect()
         after = database.run_pgbench(seconds).transactions_per_second
-    ages, with_standby, without = run.ages, run.transactions_per_second, mean([before, after])
+    ages, with_standby, without = protected.ages, protected.transactions_per_second, mean([before, after])
     yield Row("the data that a death would lose: 95th percentile, beside the worst", "s", [p95(ages), max(ages)])
     yield Row("transactions with a standby, beside none", "/s", [with_standby, without])
     yield Row("… their ratio", "×", [with_standby / without])
     yield Row("… the run before the standby, beside the one after it", "/s", [before, after])
-    yield Row("… the share of the time for which the database was paused", "%", [100 * run.paused_share])
+    yield Row("… the share of the time for which the database was paused", "%", [100 * protected.paused_share])
 
 
 def switch_rows(binary: Path, megabytes: int) -> Iterator[Row]:
@@ -259,6 +262,17 @@ def add_standbys(cluster: DevCluster, claims: list[str]) -> None:
     await_standbys(cluster, claims)
 
 
+def await_size(client: Client, claim: str, directory: Path) -> None:
+    size = int(run("du", "--summarize", "--block-size=1", directory).split()[0])
+
+    def is_measured() -> bool:
+        with suppress(LookupError):
+            return metric(client, "node-1", "kubelet_volume_stats_used_bytes", claim) >= size
+        return False
+
+    wait_for("the volume's size", is_measured, MAX_WALK_INTERVAL, SAMPLE_INTERVAL)
+
+
 def idle_rows(binary: Path, files: int, standbys: int, seconds: int) -> Iterator[Row]:
     with ExitStack() as cleanup:
         cluster = DevCluster(binary, cleanup).up("nodes: 2")
@@ -276,6 +290,7 @@ def idle_rows(binary: Path, files: int, standbys: int, seconds: int) -> Iterator
             volume = cluster.kubectl_get(f"pvc/{claim}")["spec"]["volumeName"]
             directories[claim] = Path(cluster.kubectl_get(f"pv/{volume}")["spec"]["local"]["path"])
             add_files(directories[claim], count)
+        await_size(client, "many", directories["many"])
         without = idle_usage(agents, seconds)
         add_standbys(cluster, list(directories))
 
