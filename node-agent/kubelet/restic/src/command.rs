@@ -1,5 +1,6 @@
 //! One run of restic: its lines, its exit status, and its end when it is cancelled or makes no progress.
 
+use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read};
@@ -76,8 +77,11 @@ impl Command<'_> {
             for part in bytes.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(part);
                 if line.ends_with(b"\n") {
-                    let text = String::from_utf8_lossy(&line);
-                    let text = text.trim().trim_start_matches("\x1b[2K");
+                    // The check is much faster than the conversion, and restic waits for each line of a backup.
+                    let text =
+                        str::from_utf8(&line).map_or_else(|_| String::from_utf8_lossy(&line), Cow::from);
+                    let text = text.trim();
+                    let text = text.strip_prefix("\x1b[2K").unwrap_or(text);
                     diagnosis.observe(text)?;
                     on_line(text)?;
                     if text.starts_with(r#"{"message_type":"verbose_status""#) {

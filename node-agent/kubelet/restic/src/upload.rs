@@ -8,6 +8,7 @@
 //! This rests on restic's behaviour, not on a documented interface. It holds for 0.14.0 and 0.18.1, and the test
 //! `a_quiet_volume_is_not_frozen_and_restic_waits_for_the_verdict` checks it for the restic on the `PATH`.
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use litek8s_protocol::backup::snapshot::SERVER_PATH;
@@ -46,14 +47,15 @@ pub(crate) enum Event<'a> {
 /// A line of `restic backup --json`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Message {
-    message_type: String,
-    action: String,
-    during: String,
-    item: String,
+struct Message<'a> {
+    message_type: &'a str,
+    action: &'a str,
+    during: &'a str,
+    #[serde(borrow)]
+    item: Cow<'a, str>,
     error: Value,
     bytes_done: u64,
-    snapshot_id: String,
+    snapshot_id: &'a str,
 }
 
 impl Upload<'_> {
@@ -74,9 +76,9 @@ impl Upload<'_> {
         (command.is_paced, command.may_be_incomplete) = (true, !self.tags.complete);
         let (mut id, mut is_examined) = (None, false);
         command.run(&mut |line| {
-            let message: Message = serde_json::from_str(line).unwrap_or_default();
+            let message: Message<'_> = serde_json::from_str(line).unwrap_or_default();
             let below = message.item.strip_prefix(self.path).and_then(|it| it.strip_prefix('/'));
-            match (message.message_type.as_str(), below) {
+            match (message.message_type, below) {
                 ("verbose_status", Some("")) => {
                     on_event(Event::AllRead)?;
                     is_examined = true;
