@@ -317,7 +317,7 @@ verify: tools ## Those checks, then generated manifests and clippy; changes noth
 	@scripts/verify.sh
 
 .PHONY: gate
-gate: ## The checks on one build: verify, test, test-upstream, test-tutorial and test-cluster-file
+gate: ## Run verify and test, with a cache of the compiled dependencies
 	@.ci/run
 
 .PHONY: advisories

@@ -589,7 +589,7 @@ sftp_server() {
     mv "$scratch/sshd" .tools/sshd
 }
 
-# It stays off the PATH, so that the gate uses Debian's client.
+# It stays off the PATH, so that the other tests use Debian's client.
 current_openssh() {
     [ ! -x .tools/openssh/bin/ssh ] || return 0
     have micromamba || die "no micromamba: put the ssh of OpenSSH $openssh_version into .tools/openssh/bin"

@@ -56,19 +56,15 @@ comparison=$!
 trap 'jobs -pr | xargs -r kill; rm -rf "$logs"' EXIT
 export PYTHONUNBUFFERED=1
 failed=()
-"${chart[@]}" 2>&1 | tee "$logs/chart" || failed+=(chart)
-"${node[@]}" 2>&1 | tee "$logs/node" || failed+=(node)
+"${chart[@]}" || failed+=(chart)
+"${node[@]}" || failed+=(node)
 "${add_ons[@]}" >"$logs/add-ons" 2>&1 &
 replacing=$!
-"${operators[@]}" 2>&1 | tee "$logs/operators" || failed+=(operators)
-"${oidc[@]}" 2>&1 | tee "$logs/oidc" || failed+=(oidc)
-"${cel[@]}" 2>&1 | tee "$logs/cel" || failed+=(cel)
-"${hardening[@]}" 2>&1 | tee "$logs/hardening" || failed+=(hardening)
+"${operators[@]}" || failed+=(operators)
+"${oidc[@]}" || failed+=(oidc)
+"${cel[@]}" || failed+=(cel)
+"${hardening[@]}" || failed+=(hardening)
 wait "$comparison" || failed+=(api)
 wait "$replacing" || failed+=(add-ons)
 cat "$logs/api" "$logs/add-ons"
-# The gate repeats the file that FAILURES names at its end.
-for part in "${failed[@]}"; do
-    tail -n 20 "$logs/$part" | cut -c -400 | sed "s/^/$part: /" >>"${FAILURES:-/dev/null}"
-done
 [ ${#failed[@]} = 0 ] || die "failed: ${failed[*]}"

@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [gate, test-all]
+        target: [gate, test-all, test-upstream, test-tutorial, test-cluster-file]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.100-bookworm

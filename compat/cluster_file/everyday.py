@@ -1,4 +1,4 @@
-"""The gate's scenario: one cluster from its installation to the removal of a machine, with mistakes on the way."""
+"""The short scenario: one cluster from its installation to the removal of a machine, with mistakes on the way."""
 
 import base64
 import codecs

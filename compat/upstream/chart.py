@@ -165,7 +165,7 @@ def main() -> None:
     everything = {scenario.__name__: (scenario, how) for scenario, how in (SCENARIOS | LONG_SCENARIOS).items()}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="litek8s")
-    parser.add_argument("--long", action="store_true", help="also the scenarios that the gate has no time for")
+    parser.add_argument("--long", action="store_true", help="also the scenarios that take long")
     parser.add_argument("--only", choices=everything, help="one scenario")
     arguments = parser.parse_args()
     prepare_process()
