@@ -7,6 +7,9 @@ use litek8s_daemon::backoff::Retry;
 use super::Cgroup;
 use crate::error::{Result, RuntimeError};
 
+/// How long version 1 may take before it begins again. That doubles each time, so a slow freeze still ends.
+const FIRST_PATIENCE: Duration = Duration::from_millis(100);
+
 impl Cgroup {
     /// Asks the kernel to freeze all processes in and below it.
     pub(crate) fn freeze(&self) -> Result<()> {
@@ -18,6 +21,7 @@ impl Cgroup {
         let (file, frozen) =
             if self.is_v2() { ("cgroup.events", "frozen 1") } else { ("freezer.state", "FROZEN") };
         let mut retry = Retry::new(Duration::from_micros(250), Duration::from_millis(20));
+        let (mut began, mut patience) = (Instant::now(), FIRST_PATIENCE);
         while self.read(file)?.lines().all(|line| line != frozen) {
             if Instant::now() >= deadline {
                 return Err(RuntimeError::Failed(format!(
@@ -26,6 +30,12 @@ impl Cgroup {
                 )));
             }
             std::thread::sleep(retry.next_delay());
+            // Version 1 also freezes threads that were killed, and `execve` in another thread waits for their end.
+            if !self.is_v2() && began.elapsed() >= patience {
+                self.thaw();
+                std::thread::sleep(patience / 4);
+                (began, patience) = (Instant::now(), patience * 2);
+            }
             // Version 1 tries each process once for each write.
             self.freeze()?;
         }
