@@ -84,7 +84,7 @@ fn config(spec: &VipConfigSpec, snapshot: &VipSnapshot) -> Vec<Finding> {
         let key = names::ANNOTATION_POD_NETWORKS;
         let message = format!(
             "the annotation {key} is ignored, because {:?} is not a network in CIDR notation",
-            first_line(&entry)
+            first_line(entry)
         );
         let cure = "list networks such as 10.244.0.0/16, separated by commas";
         found.push(warning(object, "UnknownValue", message).with_cure(cure));
