@@ -21,9 +21,6 @@ use crate::upload::{Event, Upload};
 const LARGE_FILE: i64 = 128 << 20;
 const WATCH_TIME: Duration = Duration::from_secs(1);
 const MAX_EXCLUDED: usize = 100;
-/// The first version with `backup --no-scan`, and the number of files from which that saves more than asking for the version costs.
-const NO_SCAN_SINCE: (u32, u32) = (0, 15);
-const MANY_FILES: u64 = 5000;
 
 pub(super) struct Partial<'a> {
     restic: &'a Restic,
@@ -83,7 +80,7 @@ impl<'a> Partial<'a> {
             directory: &source.directory,
             path: &claim_path(&tags.claim),
             tags: &tags,
-            options: &Vec::from_iter(excluded.iter().map(String::as_str).chain(this.no_scan()?)),
+            options: &Vec::from_iter(excluded.iter().map(String::as_str)),
             progress,
         };
         this.id = upload.run(restic, &mut |event| {
@@ -95,12 +92,6 @@ impl<'a> Partial<'a> {
             Ok(())
         })?;
         Ok(this)
-    }
-
-    /// restic walks through the files a second time, only to estimate their size. The survey has that already.
-    fn no_scan(&self) -> Result<Option<&'static str>, Failure> {
-        let pays = self.survey.inodes >= MANY_FILES && self.restic.version()? >= NO_SCAN_SINCE;
-        Ok(pays.then_some("--no-scan"))
     }
 
     /// The options that leave out the large files that have changed already. restic will read their copies.
@@ -201,7 +192,7 @@ impl<'a> Partial<'a> {
             (true, format!("{moment:.3}"), *bytes, *inodes);
         let progress = &|done| self.workload.report(Progress::new(Phase::Finishing, done, done.max(*length)));
         progress(0);
-        let options = &[&["--parent", &self.id], options, self.no_scan()?.as_slice()].concat();
+        let options = &[&["--parent", &self.id], options].concat();
         let id = Upload { directory, path: &claim_path(&tags.claim), tags: &tags, options, progress }
             .run(self.restic, on_event)?;
         if self.is_current() {
