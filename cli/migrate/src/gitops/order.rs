@@ -27,7 +27,7 @@ pub(super) enum Role {
 struct Node {
     role: Role,
     references: Vec<PathBuf>,
-    /// Those that its deployers name. The files of each are among the references once.
+    /// The folders that its objects tell Flux or Argo CD to apply. Their files are added to `references` only once.
     folders: BTreeSet<PathBuf>,
     /// 1 if it has a deployer of folders, and 2 if it makes such deployers from a template.
     levels: usize,

@@ -57,7 +57,7 @@ struct Workload {
     /// Whether it has succeeded, for a Job; for a CronJob, whether its latest finished Job has.
     #[serde(skip)]
     outcome: Option<bool>,
-    /// Those that were replaced are last.
+    /// Its pods. A pod that another one has replaced comes after all others.
     pods: Vec<PodView>,
 }
 
