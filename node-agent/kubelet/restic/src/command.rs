@@ -1,6 +1,5 @@
 //! One run of restic: its lines, its exit status, and its end when it is cancelled or makes no progress.
 
-use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read};
@@ -77,9 +76,7 @@ impl Command<'_> {
             for part in bytes.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(part);
                 if line.ends_with(b"\n") {
-                    // The check is much faster than the conversion, and restic waits for each line of a backup.
-                    let text =
-                        str::from_utf8(&line).map_or_else(|_| String::from_utf8_lossy(&line), Cow::from);
+                    let text = String::from_utf8_lossy(&line);
                     let text = text.trim();
                     let text = text.strip_prefix("\x1b[2K").unwrap_or(text);
                     diagnosis.observe(text)?;
